@@ -33,6 +33,7 @@ class ApprovalTest(unittest.TestCase):
         """Each test has its own guarded environment, with a parent."""
         self.prod = self._testMethodName[5:45]
         self.base = self.prod + "-base"
+        self.call("PUT", "environments/" + self.base, {})
         self.call("PUT", "environments/" + self.prod, {"parent": self.base})
 
     def call(self, method, path, body=None, code=None, user="root", **headers):
@@ -83,7 +84,9 @@ class ApprovalTest(unittest.TestCase):
         self.writer("inner", self.base, self.prod)
         self.put("host", "old")
         self.put("pay/url", "${host}")
+        self.call("PUT", f"environments/{self.prod}-top", {})
         self.put("pay/top", 1, self.prod + "-top")
+        self.put_rules(r=False)
         self.put_flag("pay-ruled", dict(OFF, targeting={"if": [{"$ref": "r"}, "on", "off"]}))
         self.guard()
         changes = [dict(change, environment=self.base) for change in (
@@ -150,6 +153,7 @@ class ApprovalTest(unittest.TestCase):
 
     def test_an_override_hides_half_of_a_draft(self):
         top, keys = self.prod + "-top", ("pay/host", "pay/port")
+        self.call("PUT", "environments/" + top, {})
         self.call("PUT", "environments/" + self.base, {"parent": top})
         for key in keys:
             self.put(key, "old", top)
@@ -282,6 +286,7 @@ class ApprovalTest(unittest.TestCase):
         self.assert_needs_new_approval(path)
 
     def test_a_new_parent(self):
+        self.call("PUT", "environments/next", {})
         self.put("pay/limit", 1, "next")
         self.guard()
         path = self.approved({"kind": "environment", "key": self.prod, "value": {"parent": "next"}})

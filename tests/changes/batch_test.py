@@ -34,6 +34,8 @@ PASSWORD = "long enough"
 
 
 class Batches(Rest):
+    environments = ("batch", "digits")
+
     def bring(self, document, query="", environment="batch", prefix=""):
         return self.call("POST", "/v1/import?format=json&environment=%s&prefix=%s%s" % (
             environment, self.name(prefix), query), body=document)
@@ -68,7 +70,7 @@ class BatchTest(Batches):
         """Exactly what was before: values, types, and what was not there."""
         self.done(self.bring(dict(k00001=5, k00002=dict(a=[1, 2.50]), gone="x")))
         before = self.names()
-        told = self.done(self.bring(self.many(), "&replace=true"))
+        told = self.done(self.bring(self.many(), "&replace=true&force=true"))
         self.assertEqual(self.names(), self.many())
         plan = self.done(self.call("POST", "/v1/rollback?dry_run=true",
                                    body=dict(batch=told["batch"])))
@@ -105,8 +107,8 @@ class BatchTest(Batches):
         self.done(self.bring(dict(self.many(), a="${%s}" % self.name("k00999"))))
         self.call("PUT", "/v1/guards/" + place, body=dict(max_deleted_percent=20))
         for dry in ("true", "false"):
-            told = self.bring(dict(a=1), "&replace=true&dry_run=" + dry)
-            self.assertEqual(told.status, 422, told)
+            told = self.bring(dict(a="x"), "&replace=true&dry_run=" + dry)
+            self.problem(told, 409, "guard_deletes")
         self.assertEqual(len(self.names()), MANY + 1)
         for rules in ("guards", "schemas"):
             self.call("DELETE", "/v1/%s/%s" % (rules, place))
@@ -348,16 +350,16 @@ class BatchValidation(unittest.TestCase):
         self.resume("is no config")
 
     def test_a_cycle_is_closed(self):
-        self.node.rest.set_config("other", 5)
-        self.node.rest.set_config("app/y", 1)
+        self.node.rest.set_config("other", "5")
+        self.node.rest.set_config("app/y", "1")
         self.interrupt(y="${other}")
         self.node.rest.set_config("other", "${app/y}")
         self.resume("app/y")
 
     def test_a_write_in_flight_cannot_close_a_cycle(self):
         for i in range(1, 41):
-            self.node.rest.set_config("other%d" % i, 1)
-            self.node.rest.set_config("app/%d/z" % i, 1)
+            self.node.rest.set_config("other%d" % i, "1")
+            self.node.rest.set_config("app/%d/z" % i, "1")
             configs = dict.fromkeys(list(FILLER)[:130 + 40 * (i % 4)], 1)
             self.call("POST", "/v1/import?format=json&wait=false&prefix=app/%d/" % i,
                       dict(configs, z="${other%d}" % i), status=[202])
@@ -426,7 +428,7 @@ class BatchValidation(unittest.TestCase):
 
     def test_force_does_not_excuse_a_config_of_the_batch(self):
         self.node.rest.set_config("app/z", 1)
-        self.node.rest.set_config("other", 1)
+        self.node.rest.set_config("other", "1")
         self.interrupt("&force=true", a="${other}")
         self.node.rest.set_config("other", "${app/z}")
         self.resume("app/a in default has a reference that does not resolve")
@@ -472,8 +474,8 @@ class BatchValidation(unittest.TestCase):
         self.call("POST", IMPORT, dict(values, **references))
         self.assertEqual(self.resolved("app/a000"), dict(p=332))
         # Reversing the references creates cycles between the steps, but none in the result.
-        self.call("POST", IMPORT, {**dict.fromkeys(references, 1),
-                                   **{key: "${app/a%s}" % key[1:] for key in values}})
+        self.call("POST", IMPORT + "&force=true", {
+            **dict.fromkeys(references, 1), **{key: "${app/a%s}" % key[1:] for key in values}})
         self.call("POST", "/v1/rollback", dict(batch=2))
         self.assertEqual(self.call("POST", IMPORT, dict(only=1))["changed"], 667)
 
@@ -481,7 +483,7 @@ class BatchValidation(unittest.TestCase):
         for after in 40, 8000:
             self.setUp()
             self.node.rest.set_config("app/k0001", "1")  # The batch changes only its type.
-            self.interrupt(after=after)
+            self.interrupt("&force=true", after=after)
             undo = self.call("POST", "/v1/rollback", dict(batch=1))
             refusal = self.call("POST", "/v1/batches/1:resume", status=[409])
             self.assertIn("undone", refusal["detail"])

@@ -48,6 +48,7 @@ class ChangeExecutionTest(DiscoveryTest):
         self.assertEqual(self.metric("confman_drafts_failed_total"), 1)
 
     def test_a_draft_is_not_applied_to_another_environment_than_the_requested_one(self):
+        self.node.add_environments("prod", "test")
         number = self.draft("?environment=prod", key="x", value=1)
         other = self.draft(key="x", value=1, environment="test")
         for path, body in ((f"drafts/{number}:publish", {}), ("rollouts", {"draft": number}),
@@ -87,7 +88,7 @@ class ChangeExecutionTest(DiscoveryTest):
     def test_an_undo_needs_read_permission(self):
         self.must("POST", "/v1/import?format=json", {f"k{i}": i for i in range(130)})
         batch = {"batch": self.must("GET", "/v1/batches")["items"][0]["id"]}
-        self.must("PUT", "/v1/config/k1", {"value": "private"})
+        self.must("PUT", "/v1/config/k1", {"value": 4711})
         self.enable_auth()
         ann = self.add_reader("ann")
         self.assertEqual(self.call("POST", "/v1/rollback", batch, ann)[0], 403)
@@ -181,9 +182,9 @@ def test_a_small_undo_keeps_a_concurrent_write():
         races.http(member, "POST", "import?format=json&change_log=x",
                    {f"k{i}": i for i in range(70)})
         batch = {"batch": races.http(member, "GET", "batches")["items"][0]["id"]}
-        assert races.race(member, ("PUT", "config/k1", {"value": "new"}),
+        assert races.race(member, ("PUT", "config/k1", {"value": 4711}),
                           ("POST", "rollback", batch)) == [200, 409]
-        assert races.http(member, "GET", "config/k1")["value"] == "new"
+        assert races.http(member, "GET", "config/k1")["value"] == 4711
 
 
 def overtake(member, log, door, path):

@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import pty
+import re
 import select
 import signal
 import socket
@@ -18,9 +19,11 @@ import yaml
 from lib.command import CommandTest
 from lib.issuer import Issuer
 from lib.node import ROOT, Node, confman_bin, wait_until
+from lib.seal import sealed_node
 from lib.web import curl
 
 DRIFT, PARTLY_APPLIED = 4, 5
+EXPORTED = ".confman-exported"
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 POLICY = 'path "secret/data/app/*" {\n  capabilities = ["read"]\n}\n'
 TEXTS = ["", " ", "true", "yes", "No", "null", "~", "0755", "1e3", "1_000", "12:30", "2026-01-01",
@@ -104,6 +107,8 @@ class Tripwire:
 
 
 class DirectoryTest(CommandTest):
+    environments: tuple[str, ...] = ("prod",)
+
     def setUp(self):
         super().setUp()
         # After a timeout, an apply undoes its steps. The default of 5 s is too short for a slow
@@ -114,6 +119,7 @@ class DirectoryTest(CommandTest):
         self.root = pathlib.Path(self.node.folder)
         self.dir = self.root / "tree"
         self.dir.mkdir()
+        self.node.add_environments(*self.environments)
 
     def write(self, name="confman.yaml", text=None, **fields):
         if "configs" in fields or "flags" in fields:
@@ -123,6 +129,16 @@ class DirectoryTest(CommandTest):
 
     def set(self, key, value, environment="prod"):
         self.node.rest.put("config/%s?environment=%s" % (quote(key), environment), {"value": value})
+
+    def put_raw(self, key, value):
+        """Unlike other writes, this also works in an environment that does not exist."""
+        self.cli("put", "confman/" + key, value)
+
+    def leave_undeclared(self, parent, child):
+        """Gives `child` a parent that has no record."""
+        self.node.add_environments(parent)
+        self.node.rest.put("environments/" + child, {"parent": parent})
+        self.node.rest.delete("environments/%s?force=true" % parent)
 
     def configs(self, environment="prod"):
         answer = self.http("GET", "/v1/config?own=true&limit=1000&environment=" + environment)
@@ -145,7 +161,8 @@ class DirectoryTest(CommandTest):
 
 class RoundTrip(DirectoryTest):
     def populate(self):
-        for name, parent in (("base", None), ("prod", "base"), ("Prod", "base"), ("..", None)):
+        for name, parent in (("base", None), ("prod", "base"), ("Prod", "base"), ("..", None),
+                             ("nul", None), ("deep", None), ("only-flags", None)):
             self.assertEqual(self.http("POST", "/v1/txn", [
                 {"kind": "environment", "key": name, "value": {"parent": parent}}]).status, 200)
         for i, body in enumerate(BODIES):
@@ -161,8 +178,8 @@ class RoundTrip(DirectoryTest):
             {"environment": "mesh", "key": "mesh/callers/*", "value": {"allow": []}},
             {"environment": "only-flags", "kind": "flag", "key": "f", "value": FLAG},
             {"environment": "prod", "kind": "flagset", "value": {"$evaluators": {"r": True}}}]
-        self.assertEqual(self.http("POST", "/v1/txn", changes).status, 200)
         self.cli("secret", "put", "db", "word=hunter2")
+        self.assertEqual(self.http("POST", "/v1/txn", changes).status, 200)
         self.node.rest.put("schemas/z/", {"type": "string"})
         self.node.rest.put("schemas/", {})
         self.node.rest.put("guards/z/", {"approvals": 1})
@@ -198,15 +215,16 @@ class RoundTrip(DirectoryTest):
         self.assertEqual((done.stdout, done.stderr),
                          ("No changes: the cluster matches the directory.\n", ""))
         self.cli("validate", "tree")
-        with Node() as other:
+        with sealed_node() as other:
+            self.cli("secret", "put", "db", "word=other", node=other)
             self.cli("apply", str(self.dir), node=other)
             self.assertEqual(self.export("again", node=other), first)
             self.assertEqual(self.stored(other), self.stored(self.node))
-            for name in first.keys() - {"confman.yaml"}:
+            for name in first.keys() - {"confman.yaml", EXPORTED}:
                 (self.dir / name).write_text("{}")
             self.cli("guard", "delete", "z/", node=other)
             self.cli("apply", str(self.dir), node=other)
-            self.assertEqual(list(self.export("empty", node=other)), ["confman.yaml"])
+            self.assertEqual(list(self.export("empty", node=other)), [EXPORTED, "confman.yaml"])
 
     def test_lists_of_several_pages_and_references_across_steps(self):
         configs = {"k%04d" % i: "${k%04d}" % (i + 300) if i < 900 else i for i in range(1200)}
@@ -228,6 +246,7 @@ class RoundTrip(DirectoryTest):
         self.set("app/a", 1)
         self.set("other", 1)
         exported = self.export("part", "app/", "--environment", "prod", "--kinds", "configs,guards")
+        self.assertRegex(exported.pop(EXPORTED).decode(), r"\w+ config prod/app/a\n$")
         self.assertEqual({name: yaml.safe_load(text) for name, text in exported.items()}, {
             "confman.yaml": {"owns": {"configs": ["prod/app/*"], "guards": ["app/*"]}},
             "configs/prod.yaml": {"environment": "prod", "configs": {"app/a": 1}}})
@@ -261,7 +280,7 @@ class Files(DirectoryTest):
                 ("configs: {a: 1}", "1, column 1: the file must name its environment"),
                 ("owns: {}", "1, column 1: only confman.yaml"),
                 (head + "  a: 1\n  a: 2", "4, column 3: a name comes twice"),
-                (head + "  mode: 0755", "3, column 9: 0755 would be stored as 755"),
+                (head + "  mode: 0755", "3, column 9: 0755 could be text or a number"),
                 (head + "  a: ${b}", "3, column 3: config prod/a"),
                 (head + "  a: ${b}\n  b: ${a}", "3, column 3: config prod/a"),
                 (head + "  a/b:\n    c: x\nschemas:\n  a/: {properties: {c: {type: number}}}",
@@ -298,7 +317,8 @@ class Files(DirectoryTest):
         self.assertIn("no pattern", self.refused("export", "app/*", "--dir", "d", status=2))
 
     def test_an_empty_file_or_folder_deletes_nothing(self):
-        self.set("a", 1)
+        self.write(owns={"configs": ["prod/*"]}, configs={"a": 1})
+        self.cli("apply", "tree")
         self.write(owns={"configs": ["prod/*"]})
         (self.dir / "submodule").mkdir()
         self.assertIn("tree/submodule is empty", self.refused("apply", "tree", status=2))
@@ -376,11 +396,12 @@ class Plans(DirectoryTest):
     def test_only_owned_objects_are_deleted(self):
         for key in ("app/old", "apple", "exact", "exactly", "kept"):
             self.set(key, 0)
+        self.node.add_environments("production")
         self.set("app/old", 0, "production")
         self.write(owns={"configs": ["prod/app/*", "prod/app/o*", "prod/exact"]},
                    configs={"kept": 1, "app/new": 1})
-        self.refused("apply", "tree", "--dry-run", status=0)
-        self.cli("apply", "tree", "--commit", "abc123", "--change-log", "why")
+        self.refused("apply", "tree", "--prune", "--dry-run", status=0)
+        self.cli("apply", "tree", "--prune", "--commit", "abc123", "--change-log", "why")
         self.assertEqual(self.configs(), {"app/new": 1, "apple": 0, "exactly": 0, "kept": 1})
         self.assertEqual(self.configs("production"), {"app/old": 0})
         items = [self.http("GET", "/v1/config/%s?environment=prod" % key).json
@@ -404,16 +425,18 @@ class Plans(DirectoryTest):
             self.assertEqual(said.count("matches nothing"), 4, said)
         self.assertEqual(self.configs(), {"cart/old": 0, "cart/size": 1})
         # If the environment exists, the entry means what it says.
+        self.node.add_environments("cart")
         self.set("x", 0, "cart")
         self.write(owns={"configs": ["cart/*"]}, configs={"cart/size": 1})
-        self.assertNotIn("Warning", self.cli("apply", "tree"))
+        self.assertNotIn("Warning", self.cli("apply", "tree", "--prune"))
         self.assertEqual(self.configs("cart"), {})
 
     def test_objects_that_were_deleted_and_created_again(self):
         owns = {kind: ["*"] for kind in ("environments", "flags", "shared_rules", "schemas")}
         for value in (1, None, 2, 3):
             self.write(owns=owns, **{} if value is None else dict(
-                environments={"prod": {"parent": "p%d" % value}}, schemas={"s": {"const": value}},
+                environments={"prod": {"parent": "p%d" % value}, "p%d" % value: {}},
+                schemas={"s": {"const": value}},
                 flags={"f": {"percentage": value}}, shared_rules={"$evaluators": {"r": value}}))
             self.cli("apply", "tree")
             self.plan(status=0)
@@ -456,7 +479,7 @@ class Plans(DirectoryTest):
         self.write(prefix_quotas=quotas((16, 17)))
         self.assertIn("nested more than 16 deep", self.refused("apply", "tree", status=2))
         self.write(owns={"prefix_quotas": ["a"]}, prefix_quotas=quotas((16, 17)))
-        self.cli("apply", "tree")
+        self.cli("apply", "tree", "--prune")
 
     def test_an_undo_needs_permissions_of_its_own(self):
         for line in ("role grant r app/ -e prod --verbs put", "user add ann:p", "user add root:p",
@@ -473,10 +496,9 @@ class Plans(DirectoryTest):
         self.assertEqual(self.plan("--user", "root:p")["warnings"], [])
 
     def test_a_mistyped_environment_gets_one_warning(self):
-        self.set("a", 1, "prods")
-        self.write(configs=numbered(2))
-        self.assertEqual(self.plan()["warnings"], [
-            "environment prod is not declared and has no configs; did you mean prods?"])
+        self.write(environment="prods", configs=numbered(2))
+        self.assertEqual(self.plan(status=1)["warnings"], [
+            "environment prods is not declared and has no configs; did you mean prod?"])
 
     def test_a_filtered_list_is_an_error(self):
         self.set("app/a", 1)
@@ -515,9 +537,10 @@ class Plans(DirectoryTest):
 
     def test_a_change_of_a_parent_keeps_references_resolved(self):
         def define(environments, **fields):
-            self.write(owns={"environments": ["*"]}, environments=environments, **fields)
+            self.write(owns={"environments": ["prod", "eu"]}, environments=environments, **fields)
 
         own = {"configs": {"own": "${host}"}}
+        self.node.add_environments("base", "new")
         self.set("host", "a", "base")
         self.set("lost", "${host}", "base")
         define({"prod": {"parent": "base"}, "eu": {"parent": "prod"}}, **own)
@@ -526,51 +549,54 @@ class Plans(DirectoryTest):
         define({"eu": {"parent": "prod"}}, **own)
         self.assertIn("eu inherits from it", self.refused("apply", "tree"))
         self.assertIn("would not resolve", self.plan("--force")["warnings"][-1])
-        for prod in ({"prod": {}}, {"prod": {"parent": "new"}}):
+        for prod in ({"prod": {"parent": None}}, {"prod": {"parent": "new"}}):
             define({"eu": {"parent": "prod"}, **prod}, **own)
             errors = self.refused("apply", "tree")
-            self.assertIn("config own would not resolve in environment prod", errors)
-            self.assertIn("config other would not resolve in environment eu", errors)
-            self.assertNotIn("lost", errors)
-        self.assertIn("would not resolve", self.plan(status=1)["errors"][0])
-        self.assertIn("would not resolve", self.plan("--force")["warnings"][-1])
+            self.assertEqual(set(re.findall(r"(\w+): .* would no longer inherit", errors)),
+                             {"own", "other"})
+        self.assertIn("would no longer inherit", str(self.plan(status=1)["errors"]))
+        warnings = "\n".join(self.plan("--force")["warnings"])
+        self.assertIn("config own would not resolve in environment prod", warnings)
+        self.assertIn("config other would not resolve in environment eu", warnings)
+        self.assertNotIn("lost", warnings)
         self.set("host", "b", "new")
         self.assertEqual(self.plan()["warnings"], [])
         self.cli("apply", "tree")
 
     def test_an_export_with_undeclared_parents_validates_without_a_warning(self):
-        self.set("host", "b", "base")
+        self.put_raw("config/base/host", "b")
         self.cli("environment", "set", "prod", "--parent", "default")
         self.cli("environment", "set", "eu", "--parent", "base")
         self.cli("export", "--dir", "fresh")
         self.assertNotIn("warning", self.refused("validate", "fresh", status=0))
 
     def test_a_parent_in_use_is_not_deleted(self):
-        self.write(environments={"base": {}, "eu": {"parent": "base"}, "prod": {"parent": "eu"}})
-        self.cli("apply", "tree")
         owns = {"environments": ["*"]}
+        self.write(owns=owns, environments={"base": {}, "eu": {"parent": "base"},
+                                            "prod": {"parent": "eu"}})
+        self.cli("apply", "tree")
         self.write(owns=owns, environments={"base": {}, "prod": {"parent": "eu"}})
         self.assertIn("parent eu is owned but not declared",
                       self.refused("validate", "tree", status=0))
         self.assertIn("prod inherits from it", self.plan(status=1)["errors"][0])
         # The child is outside the directory, and the deletion is not in the first step.
         self.write(owns={"environments": ["eu"]}, configs=numbered(121))
-        self.assertIn("prod inherits from it", self.refused("apply", "tree"))
+        self.assertIn("prod inherits from it", self.refused("apply", "tree", "--prune"))
         self.write(owns={"environments": ["eu"]})
-        self.assertIn("prod inherits from it", self.cli("apply", "tree", "--force"))
+        self.assertIn("prod inherits from it", self.cli("apply", "tree", "--prune", "--force"))
 
     def test_an_export_with_an_undeclared_parent_is_valid(self):
-        self.node.rest.put("environments/prod", {"parent": "base"})
+        self.leave_undeclared("base", "prod")
         self.export("tree")
         self.cli("validate", "tree")
         self.plan(status=0)
 
     def test_a_rollback_of_everything_restores_an_undeclared_parent(self):
         for others in (0, 130):  # The second rollback is a batch.
-            self.node.rest.put("environments/prod", {"parent": "base"})
+            self.leave_undeclared("base", "prod")
             before = self.export("before%d" % others)
-            revision = max(self.state()[0].values())
-            self.write(environments={"base": {"parent": "top"}}, configs=numbered(others))
+            revision = self.node.rest.get("status")["revision"]
+            self.write(environments={"base": {"parent": "default"}}, configs=numbered(others))
             self.cli("apply", "tree")
             self.cli("rollback", str(revision), "--everything")
             self.assertEqual(self.export("after%d" % others), before)
@@ -580,7 +606,8 @@ class Plans(DirectoryTest):
             self.node.rest.put("environments/new-child", {"parent": "new"})
             self.node.rest.put("guards/late", {"approvals": 1})
 
-        self.node.rest.put("environments/old-child", {"parent": "old"})
+        self.node.add_environments("top")
+        self.leave_undeclared("old", "old-child")
         self.write(environments={"new": {"parent": "top"}, "old": {"parent": "top"}},
                    guards={"late": {"approvals": 3}})
         with Tripwire(self.node.port, b'"approvals":3', interfere, count=2) as wire:
@@ -618,7 +645,36 @@ class Plans(DirectoryTest):
         for line in ("user add ann:p", "role add r", "user grant-role ann r"):
             self.cli(*line.split())
         self.write(owns={"roles": ["*"]})
-        self.assertIn("while user ann has it", self.refused("apply", "tree"))
+        self.assertIn("while user ann has it", self.refused("apply", "tree", "--prune"))
+
+
+class NewEnvironments(DirectoryTest):
+    environments = ()
+
+    def test_a_declared_one_can_be_filled_and_guarded(self):
+        self.write(environments={"prod": {}}, schemas={"app/": {"type": "number"}},
+                   configs=numbered(300), flags={"f": FLAG},
+                   guards={"app/": {"approvals": 1, "environments": ["prod"]}})
+        self.plan()
+        self.cli("apply", "tree")
+        self.assertEqual(self.configs(), numbered(300))
+        self.plan(status=0)
+
+    def test_an_undeclared_one_is_refused_before_any_write(self):
+        declared = dict(environments={"dev": {}}, schemas={"s": {}}, environment="dev",
+                        configs=numbered(130))
+        self.write(**declared)
+        for fields in (dict(configs={"a": 1}), dict(flags={"f": FLAG}),
+                       dict(environments={"eu": {"parent": "prod"}}),
+                       dict(guards={"g": {"approvals": 1, "environments": ["dev", "prod"]}})):
+            self.write("more.yaml", **fields)
+            for command in "plan", "apply":
+                self.assertIn("confman environment set prod", self.refused(command, "tree"))
+
+    def test_a_guard_is_checked_before_the_environment_is_created(self):
+        self.node.rest.put("guards/app/k200", {"approvals": 1})
+        self.write(environments={"prod": {}}, configs=numbered(300))
+        self.assertIn("--draft", self.refused("apply", "tree"))
 
 
 class Reports(DirectoryTest):
@@ -647,9 +703,9 @@ class Reports(DirectoryTest):
         self.set("app/k001", "valid")
         self.node.rest.put("schemas/app/", {"type": "string"})
         self.write(configs=numbered(2, "x"))
-        self.assertEqual(self.plan()["warnings"], [])
+        self.assertEqual(self.plan("--force")["warnings"], [])
         self.write(configs=numbered(121, "x"))
-        self.assertRegex(self.attempt("plan", "tree", status=DRIFT).stdout,
+        self.assertRegex(self.attempt("plan", "tree", "--force", status=DRIFT).stdout,
                          r"an undo cannot restore .*\(configs: 1\).* prod/app/k000")
 
     def test_a_lost_response_with_nothing_to_undo(self):
@@ -697,11 +753,14 @@ class Reports(DirectoryTest):
         self.assertIn("need 241 keys", self.refused("apply", "tree"))
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(150, "x"), flags={"f": FLAG})
         needed = 150 * len("confman/config/prod/app/k000x") + len("confman/config/prod/app/old1")
+        self.node.add_environments("base")
         self.write("base.yaml", environment="base", configs=numbered(89))
-        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": needed - 1})
-        self.assertRegex(self.refused("apply", "tree"), "need %d bytes.*deletions come" % needed)
+        self.node.rest.put("quotas/prefix/confman/config/prod/",
+                           {"max_keys": 0, "max_bytes": needed - 1})
+        self.assertRegex(self.refused("apply", "tree", "--prune"),
+                         "need %d bytes.*deletions come" % needed)
         self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": needed})
-        self.assertIn("quotas need room", self.cli("apply", "tree"))
+        self.assertIn("quotas need room", self.cli("apply", "tree", "--prune"))
 
     def test_quotas_that_the_caller_cannot_read(self):
         self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 121})
@@ -718,8 +777,10 @@ class Reports(DirectoryTest):
         self.write(guards={"w/*": {"approvals": 1}, "w/": {"approvals": 1}},
                    roles={"r": {"grants": [dict(environment="prod", prefix="w/*",
                                                 verbs=["read"])]}})
-        self.assertEqual([w.split(":")[0] for w in self.plan()["warnings"] if "wildcard" in w],
+        plan = self.plan(status=1)
+        self.assertEqual([w.split(":")[0] for w in plan["warnings"] if "wildcard" in w],
                          ['guard "w/*"', "role r"])
+        self.assertEqual(plan["errors"][0], 'guard "w/*" is refused:')
 
     def test_stored_values_that_a_new_schema_breaks(self):
         for key in ("q/changed", "q/deleted", "q/kept"):
@@ -727,13 +788,14 @@ class Reports(DirectoryTest):
         self.set("q/valid", 1)
         fields = dict(configs={"q/changed": 1}, schemas={"q/": {"type": "integer"}})
         self.write(owns={"configs": ["prod/q/deleted"]}, **fields)
-        self.assertEqual(self.plan()["warnings"], [
+        self.assertEqual(self.plan("--prune", "--force")["warnings"], [
             "stored values violate the new schema q/ (configs: 1), such as that of config "
             "prod/q/kept"])
         self.write(owns={"configs": ["prod/*"]}, **fields)
-        self.assertEqual(self.plan()["warnings"], [])
+        self.assertEqual(self.plan("--prune", "--force")["warnings"], [])
+        self.node.add_environments("test")
         self.set("q/alias", "${prod:q/valid}", "test")
-        self.assertIn("were not checked", self.plan()["warnings"][0])
+        self.assertIn("were not checked", self.plan("--prune", "--force")["warnings"][0])
 
 
 def ruled(name, **more):
@@ -779,22 +841,27 @@ class FlagReferences(DirectoryTest):
         self.assertIn("outside the directory: flag prod/f", self.refused("apply", "tree", status=2))
 
     def test_inheritance(self):
-        self.write(environments={"prod": {"parent": "base"}}, environment="base",
+        self.write(environments={"base": {}, "prod": {"parent": "base"}}, environment="base",
                    shared_rules=rules("staff"))
         self.cli("apply", "tree")
         self.write(flags={"f": ruled("staff")}, shared_rules=rules("local"))
         self.write("base.yaml", environment="base", flags={"g": ruled("local")})
-        self.cli("apply", "tree")
+        self.assertIn("environment base lacks", self.refused("apply", "tree"))
         (self.dir / "base.yaml").unlink()
-        self.write(environments={"prod": {}})
+        self.cli("apply", "tree")
+        self.write(environments={"prod": {"parent": None}})
         self.assertIn("flag prod/f", self.refused("apply", "tree", status=2))
         self.write(environments={"test": {"parent": "bsae"}})
-        self.assertIn("parent bsae", self.plan()["warnings"][0])
+        self.assertIn("parent bsae", self.plan(status=1)["warnings"][0])
 
-    def test_a_plain_write_only_warns(self):
+    def test_a_flag_that_is_already_broken_does_not_block_an_apply(self):
         definition = json.dumps(ruled("staff"), sort_keys=True)  # in the order of the file below
-        done = self.attempt("flag", "set", "f", definition, "-e", "prod", status=0)
-        self.assertIn("cannot be evaluated", done.stderr)
+        write = ("flag", "set", "f", definition, "-e", "prod")
+        self.assertIn('needs the shared rule "staff"', self.refused(*write))
+        self.node.rest.post("txn?environment=prod", [{"kind": "flagset", "value": rules("staff")}])
+        self.cli(*write)
+        self.node.rest.post("txn?environment=prod&force=true",
+                            [{"kind": "flagset", "op": "delete"}])
         self.write(flags={"f": ruled("staff"), "g": FLAG})
         self.cli("apply", "tree")
 
@@ -805,6 +872,7 @@ def many(n, value, name="f%02d"):
 
 class Order(DirectoryTest):
     """With a commit ID, a transaction takes 60 changes."""
+    environments = ()
 
     def setUp(self):
         super().setUp()
@@ -814,18 +882,26 @@ class Order(DirectoryTest):
         for path in self.dir.iterdir():
             path.unlink()
         kinds = ("environments", "configs", "flags", "shared_rules", "schemas")
+        parents = {**dict.fromkeys(environments), **(parents or {})}
+        parents = {**dict.fromkeys(filter(None, parents.values())), **parents}
         self.write(owns={kind: ["*"] for kind in kinds}, schemas=schemas or {}, environments={
-            name: {"parent": parent} for name, parent in (parents or {}).items()})
+            name: {"parent": parent} for name, parent in parents.items()})
         for name, fields in environments.items():
             self.write(name + ".yaml", environment=name, **fields)
 
-    def apply(self, *args, **more):
+    def apply(self, *args, options=(), **more):
         """Returns the step of each change."""
         self.define(*args, **more)
-        plan = self.plan()
+        plan = self.plan(*options)
         self.assertEqual([text for text in plan["warnings"] if "no order" in text], [])
-        self.cli("apply", "tree")
+        self.cli("apply", "tree", *options)
         return {change["name"]: change["step"] for change in plan["changes"]}
+
+    def test_an_environment_is_created_before_its_children_and_contents(self):
+        children = {"child%02d" % i: "top" for i in range(61)}
+        steps = self.apply(children, child60=dict(configs=numbered(61), flags={"f": FLAG}))
+        self.assertEqual((steps["top"], steps["child60"], steps["child60/app/k060"]), (1, 2, 3))
+        self.plan(status=0)
 
     def test_a_parent_is_deleted_after_its_children(self):
         self.apply({"base": None, **{"child%d" % i: "base" for i in range(61)}})
@@ -855,7 +931,7 @@ class Order(DirectoryTest):
     def test_referring_configs_are_deleted_before_their_environment_is_detached(self):
         self.apply({"prod": "base"}, {"z/": {"type": "string"}},
                    base=dict(configs={"z/a": "x"}), prod=dict(configs=many(61, "${z/a}", "z/k%d")))
-        steps = self.apply({"prod": None}, {"z/": {"type": "integer"}},
+        steps = self.apply({"prod": None}, {"z/": {"type": "integer"}}, options=["--force"],
                            base=dict(configs={"z/a": 1}), prod=dict(configs={"z/b": 2}))
         self.assertEqual(steps["prod"], max(steps.values()))
 
@@ -926,9 +1002,9 @@ class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.node.rest.put("guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
-        self.assertIn("requires approvals", self.plan(status=1)["errors"][0])
-        self.assertIn("needs a draft", self.refused("apply", "tree"))
-        self.assertIn("cannot change guards", self.refused("apply", "tree", "--draft"))
+        self.assertIn("requires approvals", self.plan("--prune", status=1)["errors"][0])
+        self.assertIn("needs a draft", self.refused("apply", "tree", "--prune"))
+        self.assertIn("cannot change guards", self.refused("apply", "tree", "--prune", "--draft"))
 
     def test_only_a_command_that_works_is_advised(self):
         self.node.rest.put("flags/f?environment=prod", FLAG)
@@ -962,9 +1038,9 @@ class Guards(DirectoryTest):
         # These are more errors than the server lists.
         self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})
         self.assertIn("tree --draft", self.refused("apply", "tree"))
-        self.node.rest.put("guards/app/k059", {"rollout": True})
+        self.node.rest.put("guards/app/k059", {"approvals": None, "rollout": True})
         self.assertIn("requires a rollout", self.refused("apply", "tree"))
-        self.node.rest.put("guards/app/k059", {"max_value_bytes": 2})
+        self.node.rest.put("guards/app/k059", {"rollout": None, "max_value_bytes": 2})
         self.assertIn("guard app/k059 refuses", self.plan(status=1)["errors"][0])
         self.node.rest.put("guards/app/k059", {"max_value_bytes": 3})
         self.cli("apply", "tree")
@@ -996,7 +1072,7 @@ class Guards(DirectoryTest):
         self.cli("draft", "approve", draft)
         self.cli("draft", "publish", draft)
         self.plan(status=0)
-        self.write(environments={"prod": {}})
+        self.write(environments={"dev": {}})
         self.assertIn("cannot change environments", self.refused("apply", "tree", "--rollout"))
         self.write(flags={"f": dict(FLAG, defaultVariant="on")})
         rollout = json.loads(self.cli("apply", "tree", "--rollout", "--json"))["rollout"]
@@ -1048,7 +1124,7 @@ class Pipeline(DirectoryTest):
         (self.root / "issuers").write_text(
             recipe.replace("https://token.actions.githubusercontent.com", issuer.url))
         node = self.enterContext(Node(args=["--oidc-issuers-file", str(self.root / "issuers")]))
-        for line in ("role grant review app -e prod --verbs propose",
+        for line in ("environment set prod", "role grant review app -e prod --verbs propose",
                      'flag set app {"enabled":true} -e prod',
                      "role grant deploy app -e prod --verbs write", "user add root:p",
                      "user grant-role root root", "auth enable"):
@@ -1089,6 +1165,28 @@ class Pipeline(DirectoryTest):
         run("review", "apply", "--draft", status=0)
         run("deploy", "apply", status=0)
         run("review", "plan", status=0)
+
+
+class ProposingPipeline(DirectoryTest):
+    def test_it_proposes_to_delete_what_it_has_created(self):
+        for line in ("role grant ci app/ -e prod --verbs read,propose", "user add ci:p",
+                     "user grant-role ci ci", "user add root:p", "user grant-role root root",
+                     "auth enable"):
+            self.cli(*line.split())
+        root = self.node.rest.using(token=self.node.rest.post(
+            "/v3/auth/authenticate", {"name": "root", "password": "p"})["token"])
+
+        def propose_and_publish():
+            done = json.loads(self.cli("apply", "tree", "--draft", "--json", "--user", "ci:p"))
+            root.post("drafts/%d:publish" % done["draft"], {})
+            return [item["key"] for item in root.get("config?environment=prod")["items"]]
+
+        root.set_config("app/theirs", 1, "prod")
+        self.write(owns={"configs": ["prod/app/*"]})
+        self.write("new.yaml", configs={"app/new": 1})
+        self.assertEqual(propose_and_publish(), ["app/new", "app/theirs"])
+        (self.dir / "new.yaml").unlink()
+        self.assertEqual(propose_and_publish(), ["app/theirs"])
 
 
 class LostOutput(DirectoryTest):
@@ -1150,11 +1248,11 @@ class Undo(DirectoryTest):
     def setUp(self):
         super().setUp()
         owns = {kind: ["*"] for kind in ("configs", "guards", "roles", "policies", "user_quotas")}
-        self.write(owns=owns, schemas={"app/": {"type": "number"}},
-                   configs={**numbered(200), "gone": 1}, roles={"old": {}})
+        self.write(owns=owns, schemas={"app/": {"maxLength": 1}},
+                   configs={**numbered(200, "1"), "gone": 1}, roles={"old": {}})
         self.cli("apply", "tree")
         self.before = self.export("before")
-        self.write(owns=owns, schemas={"app/": {"type": "string"}}, configs=numbered(300, "new"),
+        self.write(owns=owns, schemas={"app/": {"minLength": 3}}, configs=numbered(300, "new"),
                    guards={"app/": {"approvals": 1}}, policies={"p": POLICY},
                    user_quotas={"u": {"rate": 77777}})
 
@@ -1194,7 +1292,7 @@ class Undo(DirectoryTest):
     def test_an_equal_value_of_someone_else_is_not_undone(self):
         self.apply(b'"app/k280"', lambda _: self.set("app/k240", "new"), PARTLY_APPLIED,
                    loses_response=True)
-        self.assertEqual(self.configs(), {**numbered(200), "gone": 1, "app/k240": "new"})
+        self.assertEqual(self.configs(), {**numbered(200, "1"), "gone": 1, "app/k240": "new"})
 
     def test_a_change_behind_the_apply_is_reported(self):
         def interfere(_):
@@ -1219,7 +1317,7 @@ class Undo(DirectoryTest):
 
         errors = self.apply(b'"app/k280"', interfere, PARTLY_APPLIED)
         self.assertIn("not undone: config prod/app/k007\n", errors)
-        self.assertEqual(self.configs(), {**numbered(200), "gone": 1, "app/k007": "theirs"})
+        self.assertEqual(self.configs(), {**numbered(200, "1"), "gone": 1, "app/k007": "theirs"})
         items = self.http("GET", "/v1/config?limit=1000&environment=prod").json["items"]
         self.assertLess(len({item["revision"] for item in items}), 20, "too many transactions")
 

@@ -314,6 +314,7 @@ class PreviewTest(ServerTest):
                 self.assertEqual(answer.status, 403)
 
     def test_difference_with_inheritance(self):
+        self.node.add_environments("base")
         for name in ("left", "right"):
             self.ok("PUT", "environments/" + name, {"parent": "base"})
         self.ok("POST", "txn", [{"environment": e, "key": k, "value": v} for e, k, v in (

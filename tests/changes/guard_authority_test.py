@@ -31,7 +31,12 @@ class GuardAuthorityTest(unittest.TestCase):
     def setUp(self):
         self.name = self._testMethodName[5:40]
         self.base, self.prod, self.other = (self.name + suffix for suffix in ("-b", "-p", "-o"))
+        self.add_environments(self.base, self.other, self.name)
         self.call("root", "PUT", "/v1/environments/" + self.prod, {"parent": self.base})
+
+    def add_environments(self, *names):
+        for name in names:
+            self.call("root", "PUT", "/v1/environments/" + name, {})
 
     def call(self, user, method, path, body=None, status=None):
         got, answer, _ = ask(self.node.endpoint, method, path, body, user=user)
@@ -68,6 +73,16 @@ class GuardAuthorityTest(unittest.TestCase):
     def owner(self, environment, name="owner"):
         user = self.user(name, {environment: "write"})
         self.grant(user, environment, "admin")
+        return user
+
+    def admin_everywhere(self):
+        items = self.call("root", "GET", "/v1/environments")["items"]
+        return dict.fromkeys(["default", *(item["name"] for item in items)], "admin")
+
+    def schema_admin(self):
+        """A user who may change schemas, and reads and writes only in the base."""
+        user = self.user("owner", self.admin_everywhere())
+        self.grant(user, self.base, "write")
         return user
 
     def grant(self, user, environment, verb):
@@ -109,6 +124,10 @@ class GuardAuthorityTest(unittest.TestCase):
         self.write("root", self.prod, "hid", OFF, kind="flag")
         self.write("root", self.prod, None, RULES, kind="flagset")
 
+    def define_own_rule(self):
+        """A flag can only use a rule that exists. A parent's rule of this name is still read."""
+        self.write("root", self.other, None, RULES, kind="flagset")
+
     def test_dependencies_in_relatives_need_read(self):
         self.define_in_prod()
         self.call("root", "PUT", "/v1/environments/" + self.other, {"parent": self.prod})
@@ -136,6 +155,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.define_in_prod()
         user = self.owner(self.other)
         self.grant(user, self.base, "admin")
+        self.define_own_rule()
         for flag in NEEDS_FLAG, NEEDS_RULE:
             self.write(user, self.other, "mine", flag, kind="flag")
             for child, parent in (self.other, self.prod), (self.base, self.other):
@@ -147,6 +167,7 @@ class GuardAuthorityTest(unittest.TestCase):
 
     def test_a_flag_races_a_new_parent(self):
         self.define_in_prod()
+        self.define_own_rule()
         user = self.owner(self.other)
         parent = ("PUT", "/v1/environments/" + self.other, {"parent": self.prod})
         native = ("PUT", "/v1/flags/mine?environment=" + self.other, NEEDS_FLAG)
@@ -186,11 +207,13 @@ class GuardAuthorityTest(unittest.TestCase):
             with urllib.request.urlopen(self.node.url + "/metrics", timeout=SECONDS) as answer:
                 return re.search(rb"^confman_checks_again_total (.+)", answer.read(), re.M)[1]
 
+        self.add_environments("parent0", "parent1")
         user, before = self.owner(self.other), retries()
         with ThreadPoolExecutor(1) as pool:
             for i in range(40):
                 write = pool.submit(self.write, "root", self.name, f"f{i}", OFF, kind="flag")
-                self.call(user, "PUT", "/v1/environments/" + self.other, {"parent": f"parent{i}"})
+                self.call(user, "PUT", "/v1/environments/" + self.other,
+                          {"parent": f"parent{i % 2}"})
                 write.result()
         self.assertEqual(retries(), before)
 
@@ -214,6 +237,7 @@ class GuardAuthorityTest(unittest.TestCase):
 
     def test_a_staged_flag_counts_as_stored(self):
         self.define_in_prod()
+        self.define_own_rule()
         user = self.owner(self.other)
         self.write(user, self.other, "mine", OFF, kind="flag")
         self.call(user, "POST", "/v1/rollouts?environment=" + self.other, {
@@ -224,7 +248,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.write(user, self.other, "mine", dict(NEEDS_RULE, state="DISABLED"), kind="flag")
 
     def test_own_schema_reveals_no_value(self):
-        admin, writer = self.owner(self.base), self.user("writer", {self.base: "write"})
+        admin, writer = self.schema_admin(), self.user("writer", {self.base: "write"})
         self.write("root", self.base, "token", "dev")
         self.write("root", self.prod, "token", "prod")
         refusals = []
@@ -238,7 +262,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.write(admin, self.base, "probe", "${token}", 422)
 
     def test_own_schema_reveals_no_staged_value(self):
-        admin = self.owner(self.base)
+        admin = self.schema_admin()
         self.write("root", self.base, "token", "dev")
         program = Program([self.node.endpoint], self.prod, "shop; instance=1", user="root")
         self.addCleanup(program.close)
@@ -311,6 +335,7 @@ class GuardAuthorityTest(unittest.TestCase):
     def test_environments_named_like_kinds(self):
         for kind in ("config", "flag", "flagset"):
             with self.subTest(kind):
+                self.add_environments(kind)
                 user, reasons = self.user(kind, {kind: "write"}), "confman/log/" + kind
                 self.assert_raw_access(user, reasons + "/prod", 403)
                 self.permit(user, reasons)  # as earlier releases stored the grant
@@ -438,27 +463,21 @@ class GuardAuthorityTest(unittest.TestCase):
             refusal = self.call(user, "POST", "/v1/drafts", {"changes": [change]}, 403)
             self.assertIn(needed, refusal["detail"])
 
-    def test_schemas_of_a_guarded_one(self):
-        outsider = self.user("outsider", {self.base: "admin"})
-        admin = self.user("admin", {self.prod: "admin"})
-        path, guard = "/v1/schemas/pay/", "/v1/guards/pay/card/"
-        self.call("root", "PUT", guard, {"max_value_bytes": 9})
-        self.addCleanup(self.call, "root", "DELETE", guard)
-        self.call(outsider, "PUT", path, {"type": "object"})
-        self.call("root", "PUT", guard, {"approvals": 1, "environments": [self.prod]})
+    def test_a_schema_needs_admin_in_every_environment(self):
+        everywhere = self.admin_everywhere()
+        admin = self.user("admin", everywhere)
+        del everywhere[self.prod]
+        outsider = self.user("outsider", everywhere)
+        path = "/v1/schemas/pay/"
+        self.call(admin, "PUT", path, {"type": "object"})
         for name in ("pay/", "pay/?dry_run=true", "", "pay/card/", "pay/card/limit"):
             refusal = self.call(outsider, "PUT", "/v1/schemas/" + name, {}, 403)
             self.assertIn(self.prod, str(refusal))
         self.call(outsider, "DELETE", path, status=403)
-        for name in ("pay/cash/", "pay/card", "other/"):
-            self.call(outsider, "PUT", "/v1/schemas/" + name, {})
-            self.call(outsider, "DELETE", "/v1/schemas/" + name)
         for user in (outsider, admin):
             answer = self.call("root", "GET", f"/v1/can-i?user={user}&verb=admin&resource=pay/")
             self.assertEqual(answer["allowed"], user == admin, answer)
-        self.call(admin, "PUT", path, {})
-        self.call("root", "PUT", guard, {"rollout": True})
-        self.call("root", "PUT", "/v1/environments/" + self.other, {})
+        self.add_environments(self.name + "-new")
         self.call(admin, "DELETE", path, status=403)
         self.call("root", "DELETE", path)
 
@@ -467,13 +486,13 @@ class GuardAuthorityTest(unittest.TestCase):
         admin = self.user("admin", {self.base: "admin", self.prod: "admin"})
         path, moved = "/v1/environments/" + self.base, {"parent": self.other}
         self.call(outsider, "PUT", path, moved)
-        self.call(outsider, "PUT", path, {})
+        self.call(outsider, "PUT", path, {"parent": None})
         self.guard(approvals=1)
-        self.call(outsider, "PUT", path, {})
+        self.call(outsider, "PUT", path, {"parent": None})
         for query in ("", "?dry_run=true", "?now=true"):
             self.assertIn(self.prod, str(self.call(outsider, "PUT", path + query, moved, 403)))
         self.call(admin, "PUT", path, moved)
-        self.call(outsider, "PUT", path, {}, 403)
+        self.call(outsider, "PUT", path, {"parent": None}, 403)
         self.call(outsider, "DELETE", path + "?force=true", status=403)
 
     def test_now_with_the_stored_value(self):

@@ -282,6 +282,7 @@ class PathsTest(Base):
         off = dict(FLAG, state="DISABLED")
         many = {"many-%d" % i: off for i in range(200)}
         where = "environment=ending"
+        self.node.add_environments("ending")
         disable = ("/v1/txn?" + where, {"changes": [dict(kind="flag", key="ending", value=off)]})
         before = self.call("POST", *disable)["revision"]
         back = ("/v1/rollback", dict(kind="flag", environment="ending", prefix="", revision=before))
@@ -418,6 +419,7 @@ class PathsTest(Base):
     def test_a_rollout_start_races_a_deleted_override(self):
         off = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
         names = [f"raced{i}" for i in range(7)]
+        self.node.add_environments("top")
         self.call("PUT", "/v1/environments/middle", {"parent": "top"})
         self.call("PUT", "/v1/environments/live", {"parent": "middle"})
         self.put_raw([(f"flag/{e}/{n}", json.dumps(off)) for e in ("top", "middle") for n in names])
@@ -605,6 +607,7 @@ class UsersTest(Base):
     def test_a_dry_run_reveals_no_hidden_inherited_value(self):
         self.put("a", "classified", "hidden")
         self.put("a", 1, "prod")
+        self.call("PUT", "/v1/environments/hidden", {})
         self.call("PUT", "/v1/environments/prod", {"parent": "hidden"})
         self.addCleanup(self.call, "PUT", "/v1/environments/prod", {"parent": "default"})
         self.guard(max_value_bytes=100)
@@ -680,6 +683,7 @@ class LateGuardTest(unittest.TestCase):
         cls.node = Node(args=[*QUICK])
         cls.node.start()
         cls.addClassCleanup(cls.node.close)
+        cls.node.add_environments("top", "next", "base")
 
     def call(self, method, path, body=None, code=None):
         status, answer, _ = ask(self.node.endpoint, method, "/v1/" + path, body)

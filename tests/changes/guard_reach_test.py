@@ -8,6 +8,7 @@ from lib.command import CommandTest
 from lib.web import curl
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+NO_PARENT = {"parent": None}
 
 
 def raw(key, **more):
@@ -28,18 +29,29 @@ class ReachTest(CommandTest):
         self.assertIn(answer.status, (200, 201) if status == 200 else (status,), answer)
         return answer.json
 
-    def put(self, status, key, value, environment="default"):
-        return self.expect(status, "PUT", f"/v1/config/{key}?environment={environment}",
-                           {"value": value})
+    def put(self, status, key, value, environment="default", **more):
+        answer = self.expect(status, "PUT", f"/v1/config/{key}?environment={environment}",
+                             dict(more, value=value))
+        self.assertNotEqual(answer.get("code"), "type_change")
+        return answer
 
     def guard(self, name, **fields):
         self.expect(200, "PUT", "/v1/guards/" + name, dict(fields, environments=["prod"]))
+
+    def refusal_to_detach_prod(self):
+        return self.attempt("environment", "set", "prod", "--parent", "", status=1).stderr
+
+    def undeclare_prod(self):
+        """Without its record, an environment exists only while it holds a config."""
+        self.put(200, "placeholder", 1, "prod")
+        self.expect(200, "DELETE", "/v1/environments/prod")
 
     def test_inheritance_references_and_parents(self):
         for key in ("pay/a", "pay/own", "n", "masked"):
             self.put(200, key, 1)
         self.put(200, "pay/own", 5, "prod")
         self.put(200, "masked", 5, "prod")
+        self.node.add_environments("other")
         self.put(200, "far", 1, "other")
         self.put(200, "middle", "${other:far}")
         self.put(200, "pay/url", "${n}/${middle}/${masked}")
@@ -52,7 +64,7 @@ class ReachTest(CommandTest):
         self.assertIn({"environment": "prod", "dependents": [{"kind": "config", "key": "pay/url"}],
                        "guards": [{"name": "pay/", "approvals": 1, "rollout": False}]},
                       self.put(409, "n", 2)["reaches"])
-        self.assertIn('guard "pay/"', self.attempt("environment", "set", "prod", status=1).stderr)
+        self.assertIn('guard "pay/"', self.refusal_to_detach_prod())
         self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
         before = self.state()
         for name, text in (("prod", "reaches no environment"), ("dev", "reaches environment dev")):
@@ -73,6 +85,7 @@ class ReachTest(CommandTest):
         self.put(200, "pay/a", 1)
         self.put(200, "pay/a", 5, "prod")
         self.put(200, "pay/b", "old")
+        self.node.add_environments("base")
         self.put(200, "pay/c", "new", "base")
         self.guard("pay/", approvals=1)
         for change, expected in (
@@ -87,15 +100,12 @@ class ReachTest(CommandTest):
             self.assertEqual(shown.count("  guarded "), len(expected))
 
     def test_a_guard_for_spring(self):
-        self.expect(200, "PUT", "/v1/environments/prod", {})
-        for environments, status in ((["prod"], 200), (["prod", "default"], 409)):
-            guard = json.dumps({"approvals": 1, "environments": environments})
-            notes = self.attempt("guard", "set", "", "-", status=0, text=guard).stderr
-            self.assertEqual("Spring" in notes, status == 200)
-            self.put(status, "application/timeout", status)
+        self.expect(200, "PUT", "/v1/environments/prod", NO_PARENT)
+        self.guard("", approvals=1)
+        self.assertIn("Spring", str(self.put(409, "application/timeout", 1)))
 
     def test_spring_reads_default_in_an_undeclared_environment(self):
-        self.expect(200, "DELETE", "/v1/environments/prod")
+        self.undeclare_prod()
         self.put(200, "host", "a")
         self.put(200, "shop/url", "${host}")
         self.put(200, "shop/own", 1, "prod")
@@ -129,24 +139,24 @@ class ReachTest(CommandTest):
     def test_spring_keeps_a_value_of_another_shape(self):
         self.expect(200, "PUT", "/v1/environments/base", {"parent": "default"})
         self.expect(200, "PUT", "/v1/environments/prod", {"parent": "base"})
-        self.put(200, "shop/db", "old")
         self.put(200, "shop/db", {"pool": {"max": 5}}, "prod")
+        self.put(200, "shop/db", "old")
         self.put(200, "shop/tags", [1], "prod")
         self.guard("shop/", approvals=1)
         self.expect(409, "DELETE", "/v1/config/shop/db")
         for environment in "default", "base":
             self.put(409, "shop/db", "new", environment)
-            self.put(409, "shop/tags", 2, environment)
+            self.put(409, "shop/tags", 2, environment, type="number")
             self.put(200, "shop/tags", [2], environment)
-        self.put(200, "shop/db", {"other": 1}, "base")
+        self.put(200, "shop/db", {"other": 1}, "base", type="json")
 
     def test_spring_keeps_a_shadowed_scalar(self):
-        self.put(200, "shop/db", "1")
         self.put(200, "shop/db", {"host": "p"}, "prod")
+        self.put(200, "shop/db", "1")
         self.guard("shop/", approvals=1)
-        self.expect(409, "PUT", "/v1/environments/prod", {})
+        self.expect(409, "PUT", "/v1/environments/prod", NO_PARENT)
         self.expect(409, "DELETE", "/v1/environments/prod")
-        self.put(409, "shop/db", 1)
+        self.put(409, "shop/db", 1, type="number")
 
     def test_spring_depends_on_the_order_of_ancestors(self):
         def inherit(status, near, far):
@@ -165,6 +175,7 @@ class ReachTest(CommandTest):
         def inherit(status, name, parent):
             self.expect(status, "PUT", "/v1/environments/" + name, {"parent": parent})
 
+        self.node.add_environments("legacy", "base", "middle", "own")
         self.put(200, "app/port", "old", "legacy")
         self.put(200, "n", 1, "base")
         self.put(200, "app/port", "${n}", "base")
@@ -204,7 +215,7 @@ class ReachTest(CommandTest):
         self.put(200, "shop/db", {"host": "p"}, "prod")
         self.guard("shop/", approvals=1)
         self.expect(409, "DELETE", "/v1/environments/prod")
-        self.expect(409, "PUT", "/v1/environments/prod", {})
+        self.expect(409, "PUT", "/v1/environments/prod", NO_PARENT)
         self.expect(200, "DELETE", "/v1/guards/shop/")
         self.expect(200, "DELETE", "/v1/environments/prod")
         self.guard("shop/", approvals=1)
@@ -223,14 +234,14 @@ class ReachTest(CommandTest):
         for i in range(7):
             self.put(200, f"pay/{i}", 1)
         self.guard("pay/", approvals=1)
-        refusal = self.attempt("environment", "set", "prod", status=1).stderr
+        refusal = self.refusal_to_detach_prod()
         self.assertEqual(refusal.count("  guarded config"), 5, refusal)
         self.assertIn("and 2 more", refusal)
         refusal = self.attempt("guard", "set", "x/", "-", text='{"rollout":{"bake":1}}', status=1)
         self.assertEqual(refusal.stderr.count("/rollout/bake"), 1, refusal)
 
     def test_spring_references_do_not_lead_to_a_lease(self):
-        self.expect(200, "DELETE", "/v1/environments/prod")
+        self.undeclare_prod()
         lease = self.expect(200, "POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
         self.put(200, "port", "a")
         self.expect(200, "POST", "/v3/kv/put", raw("confman/config/prod/port", lease=lease))
@@ -240,7 +251,7 @@ class ReachTest(CommandTest):
         self.put(200, "shop/url", "${port}")
 
     def test_spring_resolves_inherited_fields_in_an_undeclared_environment(self):
-        self.expect(200, "DELETE", "/v1/environments/prod")
+        self.undeclare_prod()
         for key in ("host", "port", "size"):
             self.put(200, key, "a")
         inherited = {"host": "${host}", "port": "${port}", "size": "a"}
@@ -278,6 +289,7 @@ class ReachTest(CommandTest):
             self.put(200, key, {"db": {}})
         for key in "shop", "shop/db":
             self.put(409, key, "no object")
+        self.node.add_environments("dev")
         self.put(200, "application/db/a", 1, "dev")
         self.guard("cart/", refuse_raw=True)
         self.assertIn("guard", str(curl(self.node.url + "/v3/kv/put", body=json.dumps(
@@ -319,7 +331,7 @@ class ReachTest(CommandTest):
         self.expect(200, "PUT", "/v1/flags/base", FLAG)
         self.expect(200, "PUT", "/v1/flags/pay-new",
                     dict(FLAG, prerequisites=[{"flag": "base", "variant": "on"}]))
-        self.guard("", approvals=1)
+        self.guard("", approvals=1, flags=False)
         self.expect(200, "PUT", "/v1/flags/pay-old", FLAG)
         useless = self.expect(422, "PUT", "/v1/guards/pay/", {"approvals": 1, "flags": True})
         self.assertIn("would cover no flag", json.dumps(useless))
@@ -334,6 +346,31 @@ class ReachTest(CommandTest):
         self.cli("flag", "disable", "base")
         self.cli("flag", "disable", "pay-old", "--environment", "prod")
         self.expect(409, "PUT", "/v1/flags/base", FLAG)
+
+    def test_a_guard_covers_flags_unless_it_excludes_them(self):
+        self.guard("", approvals=1)
+        self.expect(409, "PUT", "/v1/flags/f", FLAG)
+        self.guard("", flags=False)
+        self.guard("", approvals=2)     # The omitted field stays.
+        for environment in "default", "prod":
+            self.expect(200, "PUT", "/v1/flags/f?environment=" + environment, FLAG)
+            self.put(409, "f", 1, environment)
+        self.expect(200, "POST", "/v3/kv/deleterange", raw("confman/flag/prod/f"))
+        self.expect(200, "DELETE", "/v1/flags/f")
+
+    def test_a_referenced_config_cannot_get_a_lease(self):
+        lease = self.expect(200, "POST", "/v3/lease/grant", {"TTL": 3600})["ID"]
+        put = raw("confman/config/default/host", value=base64.b64encode(b"b").decode())
+        self.put(200, "host", "a")
+        self.put(200, "url", "${host}", "prod")
+        before = self.state()
+        for path, body in (("put", dict(put, lease=lease)),
+                           ("txn", {"success": [{"request_put": dict(put, lease=lease)}]})):
+            self.assertIn("refer", self.expect(400, "POST", "/v3/kv/" + path, body)["error"])
+        self.assertEqual(self.state(), before)
+        self.expect(200, "POST", "/v3/kv/put", put)
+        self.expect(200, "DELETE", "/v1/config/url?environment=prod")
+        self.expect(200, "POST", "/v3/kv/put", dict(put, lease=lease))
 
     def test_a_quota_does_not_block_the_kill_switch_of_an_inherited_flag(self):
         self.expect(200, "PUT", "/v1/environments/eu", {"parent": "prod"})
@@ -379,8 +416,8 @@ class ReachTest(CommandTest):
                            {"changes": [{"kind": "flag", "key": "db-pay", "value": off}]})
         self.assertEqual((plan["bake_s"], plan["guarded"]), (7, True))
         self.assertIn('"person"', json.dumps(plan["gates"]))
-        self.assertIn("now=true", str(self.expect(409, "PUT", "/v1/environments/prod", {})))
-        self.cli("environment", "set", "prod", "--now")
+        self.assertIn("now=true", str(self.expect(409, "PUT", "/v1/environments/prod", NO_PARENT)))
+        self.cli("environment", "set", "prod", "--parent", "", "--now")
 
     def test_batches_count_what_the_environment_loses(self):
         path = "/v1/import?format=json&prefix=db/&replace=true"
@@ -407,9 +444,10 @@ class ReachTest(CommandTest):
     def test_raw_writes(self):
         self.put(200, "n", 1)
         self.put(200, "pay/a", "${n}")
-        self.guard("pay/", approvals=1)
-        self.assertIn("refuse_raw", self.attempt("guard", "get", "pay/", status=0).stderr)
         put = raw("confman/config/default/n", value="Mg==")
+        self.guard("pay/", approvals=1)
+        self.assertIn("a guard refuses", self.expect(400, "POST", "/v3/kv/put", put)["error"])
+        self.guard("pay/", refuse_raw=False)
         self.expect(200, "POST", "/v3/kv/put", put)
         self.guard("pay/", refuse_raw=True)
         before = self.state()

@@ -22,6 +22,7 @@ class GuardStagedTest(unittest.TestCase):
         """Each test has its own chain of environments: base, staging, prod."""
         self.base, self.staging, self.prod, self.other = (
             self._testMethodName[5:40] + suffix for suffix in ("-b", "-s", "-p", "-o"))
+        self.node.add_environments(self.base, self.other)
         self.call("PUT", "environments/" + self.staging, {"parent": self.base})
         self.call("PUT", "environments/" + self.prod, {"parent": self.staging})
 
@@ -219,7 +220,7 @@ class GuardStagedTest(unittest.TestCase):
         self.put(self.base, "unrelated", 1)
         self.put(self.other, "far", "b")
         self.put(self.staging, "far", "b", "rollout_overlaps")
-        self.call("PUT", "environments/" + self.staging, {}, "rollout_overlaps")
+        self.call("PUT", "environments/" + self.staging, {"parent": None}, "rollout_overlaps")
         self.call("POST", "rollouts?environment=" + self.base,
                   {"changes": [{"key": "far", "value": "b"}]}, "rollout_overlaps")
         raw = {"key": b64(f"confman/config/{self.base}/far"), "value": b64("b")}
@@ -249,8 +250,9 @@ class GuardStagedTest(unittest.TestCase):
         for key, value, edited in (("a", "x", "${spare}"),
                                    ("b", "${secret:team/db#pw}", "$${secret:team/db#pw}")):
             self.put(self.other, "spare", "x")
-            self.put(self.other, key, value)
-            self.put(self.prod, key, "${%s:%s}" % (self.other, key))
+            for environment, text in (self.other, value), (self.prod, f"${{{self.other}:{key}}}"):
+                self.call("PUT", f"config/{key}?force=true&environment={environment}",
+                          {"value": text})
             self.call("PUT", "guards/" + key, {"approvals": 1, "environments": [self.prod]})
             self.addCleanup(self.call, "DELETE", "guards/" + key)
             self.put(self.other, key, edited, "guard_approvals")

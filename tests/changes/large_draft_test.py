@@ -123,6 +123,7 @@ class ServersTest(unittest.TestCase):
     def test_only_a_later_kill_switch_stops_a_batch(self):
         rest = self.enterContext(Node()).rest
         rest.put("environments/prod", dict(parent="default"))
+        rest.put("environments/dev", {})
         flag = dict(kind="flag", key="f", environment="default", value=dict(enabled=False))
         draft = rest.post("drafts", dict(changes=[
             *(dict(flag, key="f%d" % i) for i in range(400)),

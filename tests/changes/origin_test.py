@@ -28,9 +28,9 @@ class OriginTest(ProjectTest):
                              [draft, "shop-developer", ["shop-approver"], "shop-owner"])
 
         cli = self.node.cli.using(token=self.shop.tokens["viewer"])
-        self.assertIn("draft %d, proposed by shop-developer, approved by shop-approver, published "
-                      "by shop-owner" % draft, cli.on_terminal("timeline"))
-        self.assertNotIn("proposed", cli.must("timeline"))
+        for shown in cli.on_terminal("timeline"), cli.must("timeline"):
+            self.assertIn("draft %d, proposed by shop-developer, approved by shop-approver, "
+                          "published by shop-owner" % draft, shown)
         for noun, name in ("config", "shop/workers"), ("flag", "shop.new"):
             self.assertRegex(cli.on_terminal(noun, "history", name, "-e", "prod"),
                              r"%d +shop-developer +shop-approver" % draft)

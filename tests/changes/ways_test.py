@@ -217,14 +217,25 @@ class Ways(ProjectTest):
         self.assertEqual(team.rest["developer"].post(path, values)["approvals_needed"], 1)
         team.rest["viewer"].expect(403, "POST", path, values)
 
+    def test_a_second_rollback_must_name_its_version(self):
+        self.prepare("twice", "dev")
+        self.sh("developer", "confman rollback k -e dev")
+        for query in "", "&dry_run=true", "&as=draft":
+            self.refused(409, "rolled_back", self.team.rest["developer"], "POST",
+                         "rollback?environment=dev" + query, dict(key=self.key, version="previous"))
+        self.assertIn("v2", self.sh("developer", "confman rollback k -e dev", 1).stderr)
+        self.assertEqual(self.value("dev"), 1)
+        self.sh("developer", "confman rollback v2 k -e dev")
+        self.assertEqual(self.value("dev"), 2)
+
     def test_warnings_stay_with_a_draft_or_a_rollout(self):
         self.prepare("warned", "dev")
         with contextlib.closing(Program([self.node.endpoint], "dev", "app; instance=1",
                                         user="root")):
             for way in "draft", "rollout":
                 done = self.root.post(f"import?format=yaml&environment=dev&as={way}",
-                                      b"warned/k: 01234")
-                self.assertIn("01234 is read as the number", done["warnings"][0])
+                                      b"warned/k: 1.10")
+                self.assertIn("1.10", done["warnings"][0])
 
     def test_what_cannot_be_a_draft_or_a_rollout_is_refused(self):
         service, many = [dict(kind="register", service="s", host="h", port=1)], range(121)

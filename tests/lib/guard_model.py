@@ -182,7 +182,7 @@ def covers(name, guard, item):
     if item.scope not in guard.get("environments", ENVIRONMENTS):
         return False
     if item.kind == "flag":
-        return guard.get("flags", False) and item.name.startswith(name)
+        return guard.get("flags", True) and item.name.startswith(name)
     return names_config(name, item.name)
 
 
@@ -210,8 +210,7 @@ class Change:
 
     def check(self):
         ways = self.check_guards()
-        if not self.intent.raw:
-            self.check_schemas()
+        self.check_schemas()
         return ways
 
     def check_staged(self, changes):
@@ -235,7 +234,7 @@ class Change:
 
     def check_guard(self, name, guard, item, what):
         if self.intent.raw:
-            if not guard.get("refuse_raw"):
+            if not guard.get("refuse_raw", guard.get("approvals") or guard.get("rollout")):
                 return {"raw"}
             assert self.intent.user.may("override", item), what + " by a raw write"
             return {"override"}

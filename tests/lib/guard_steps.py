@@ -110,7 +110,7 @@ class Steps:
     def value(self, user, item):
         if item.kind == "env":
             earlier = ENVIRONMENTS[:ENVIRONMENTS.index(item.scope)]
-            return dict(parent=self.pick(earlier)) if earlier and self.chance(0.85) else {}
+            return dict(parent=self.pick(earlier) if earlier and self.chance(0.85) else None)
         marker = self.world.marker(user, item)
         if item.kind == "flagset":
             return {"$evaluators": {"staff": {"==": [{"var": "team"}, marker]}}}
@@ -199,8 +199,9 @@ class Steps:
         person = dict(PLAN, gates=[dict(person=self.pick((1, 1, 2)))])
         main = next(self.limits)
         fields = (("approvals", self.pick((1, 1, 2)), 0.1), ("author_may_approve", True, 0.2),
-                  ("rollout", self.pick((True, PLAN, person, person)), 0.15), ("flags", True, 0.7),
-                  ("max_deleted_percent", self.pick((10, 50)), 0.2), ("refuse_raw", True, 0.4),
+                  ("rollout", self.pick((True, PLAN, person, person)), 0.15), ("flags", False, 0.3),
+                  ("max_deleted_percent", self.pick((10, 50)), 0.2),
+                  ("refuse_raw", self.chance(0.5), 0.7),
                   ("environments", self.pick((["prod"], ["prod"], ["stage", "prod"])), 0.85))
         return {name: value for name, value, share in fields if self.chance(share) or name == main}
 

@@ -54,8 +54,9 @@ MOUNTS = ("mounts/kv", "mounts/database", "auth/jwt", "auth/kubernetes")
 
 
 def create_resources(client, mounts=MOUNTS):
-    for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/s", {}),
-                       ("guards/g", {}), ("service-accounts/ci", dict(roles=[]))):
+    for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/app.s", {}),
+                       ("guards/g", {}), ("service-accounts/ci", dict(roles=[])),
+                       ("environments/many", {})):
         client.root("PUT", "/v1/" + path, body)
     for name, value in ((OWN, "yours"), (FOREIGN, HIDDEN)):
         client.root("PUT", "/v1/config/%s?%s" % (name, E), dict(value=value))

@@ -49,6 +49,8 @@ SECRET = ("PUT", "/v1/secrets/{t}?namespace=team", dict(data=dict(a="v{n}")))
 ROTATION = "/v1/rotations/{t}?namespace=team"
 CHANGE = dict(key="{t}", environment="prod", value="w{n}")
 PROPOSE = ("POST", "/v1/drafts", dict(changes=[CHANGE]))
+# Only one draft can be scheduled for a key.
+PROPOSE_NEW = ("POST", "/v1/drafts", dict(changes=[dict(CHANGE, key="{t}-{n}")]))
 RECORD = ("PUT", "/v1/directories/of-{t}", dict(objects=["config/prod/{t}"]))
 ONE = "/v1/drafts/{id}"
 ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
@@ -89,9 +91,9 @@ REST = [
              ("PUT", "/v1/environments/old", {})),
     *of_rest("HISTORY", "GET HEAD", "/v1/history/{t}?" + E, None, READ),
     *of_rest("SCHEMAS", "GET HEAD", "/v1/schemas", None, READ),
-    *of_rest("SCHEMA", "GET HEAD", "/v1/schemas/s", None, READ),
+    *of_rest("SCHEMA", "GET HEAD", "/v1/schemas/app.s", None, READ),
     *of_rest("SCHEMA", "PUT", "/v1/schemas/{t}", {}, ROOT_ONLY),
-    *of_rest("SCHEMA", "POST", "/v1/schemas/s", dict(schema={}, value=1), READ),
+    *of_rest("SCHEMA", "POST", "/v1/schemas/app.s", dict(schema={}, value=1), READ),
     *of_rest("SCHEMA", "DELETE", "/v1/schemas/{t}", None, ROOT_ONLY,
              ("PUT", "/v1/schemas/{t}", {})),
     *of_rest("DIFF", "GET HEAD", "/v1/diff?key={t}&from=2&" + E, None, READ),
@@ -128,8 +130,9 @@ REST = [
     *of_rest("DRAFT", "POST", ONE + ":approve", {}, REVIEW, PROPOSE),
     *of_rest("DRAFT", "POST", ONE + ":reject", {}, REVIEW, PROPOSE),
     *of_rest("DRAFT", "POST", ONE + ":publish", {}, WRITE, PROPOSE),
-    *of_rest("DRAFT", "POST", ONE + ":schedule", dict(at="2099-01-01T00:00:00Z"), WRITE, PROPOSE),
-    *of_rest("DRAFT", "POST", ONE + ":cancel", {}, REVIEW, PROPOSE,
+    *of_rest("DRAFT", "POST", ONE + ":schedule", dict(at="2099-01-01T00:00:00Z"), WRITE,
+             PROPOSE_NEW),
+    *of_rest("DRAFT", "POST", ONE + ":cancel", {}, REVIEW, PROPOSE_NEW,
              ("POST", ONE + ":schedule", dict(at="2099-01-01T00:00:00Z"))),
     *of_rest("DRAFT", "DELETE", ONE, None, REVIEW, PROPOSE),
     *of_rest("ROLLOUTS", "GET HEAD", "/v1/rollouts", None, KNOWN),

@@ -29,12 +29,17 @@ LISTS = ("/v1/config", "/v1/config?resolve=true", "/v1/keys", "/v1/environments"
 # sanitized server checks the buffers; closing the node checks that it is alive and exits cleanly.
 
 
+def raw_put(key, value):
+    return {"key": base64.b64encode(key.encode("latin-1")).decode(),
+            "value": base64.b64encode(value).decode()}
+
+
 class BoundaryCase(Rest):
     flags = ()
 
     @classmethod
     def setUpClass(cls):
-        cls.node = sealed_node().__enter__()
+        cls.node = sealed_node(args=cls.args).__enter__()
 
     def accepted(self, method, path, body=None, *args):
         answer = self.call(method, path, *args, body=body)
@@ -118,13 +123,10 @@ class LimitsTest(BoundaryCase):
 
     def test_references(self):
         self.put("base", "x")
-        for count, status in ((1000, 200), (1001, 422)):
-            self.etcdctl("put", "confman/config/default/" + self.name("many"),
-                         ("${%s}" % self.name("base")) * count)
-            self.assertEqual(self.call("GET", self.config("many?resolve=true")).status, status)
-        self.etcdctl("put", "confman/config/default/" + self.name("distinct"),
-                     "".join("${t%d}" % i for i in range(1100)))
-        self.refused("GET", self.config("distinct?resolve=true"))
+        key = "confman/config/default/" + self.name("many")
+        self.limit(1000, lambda n: ("POST", "/v3/kv/put",
+                                    raw_put(key, b"${%s}" % self.name("base").encode() * n)))
+        self.accepted("GET", self.config("many?resolve=true"))
         self.accepted("DELETE", self.config("base?force=true"))
 
     def test_flags(self):
@@ -172,8 +174,10 @@ class LimitsTest(BoundaryCase):
 
 
 class MalformedRecordsTest(BoundaryCase):
-    """etcd's API can write anything below confman/, where the other APIs keep their records."""
+    """etcd's API can write below confman/, where the other APIs keep their records."""
 
+    VALIDATED: tuple[str, ...] = ("confman/config/", "confman/flag/", "confman/flagset/",
+                                  "confman/env/")
     NAMES = ("x", "default/x", "default", "0000000001", "0000000001/state", "head/0000000001",
              "default/" + "n" * 3000, "\xff/\x00")
     VALUES = (b"", b"\xff\x00", b"[]", b"{}", b"[" * 5000,
@@ -186,10 +190,11 @@ class MalformedRecordsTest(BoundaryCase):
 
     def write_everywhere(self, value):
         for name in self.NAMES:
-            puts = [{"request_put": {"key": base64.b64encode((p + name).encode("latin-1")).decode(),
-                                     "value": base64.b64encode(value).decode()}}
-                    for p in self.prefixes()]
+            puts = [{"request_put": raw_put(p + name, value)}
+                    for p in self.prefixes() if p not in self.VALIDATED]
             self.accepted("POST", "/v3/kv/txn", {"success": puts})
+            for prefix in self.VALIDATED:
+                self.answered("POST", "/v3/kv/put", raw_put(prefix + name, value))
 
     def test_routes_survive(self):
         for value in self.VALUES:
@@ -206,6 +211,23 @@ class MalformedRecordsTest(BoundaryCase):
             self.answered("POST", "/v1/rollback?dry_run=true", {"revision": 2, "everything": True})
         self.answered("POST", "/v1/import?format=json&prefix=many/",
                       {"k%d" % i: i for i in range(200)})
+
+
+class UnvalidatedRecordsTest(MalformedRecordsTest):
+    """Before cluster version 33, etcd's API also stores invalid configs, flags and environments."""
+    args = ("--hold-level", "32")
+    VALIDATED = ()
+
+    def test_references(self):
+        self.put("base", "x")
+        for count, status in ((1000, 200), (1001, 422)):
+            self.etcdctl("put", "confman/config/default/" + self.name("many"),
+                         ("${%s}" % self.name("base")) * count)
+            self.assertEqual(self.call("GET", self.config("many?resolve=true")).status, status)
+        self.etcdctl("put", "confman/config/default/" + self.name("distinct"),
+                     "".join("${t%d}" % i for i in range(1100)))
+        self.refused("GET", self.config("distinct?resolve=true"))
+        self.accepted("DELETE", self.config("base?force=true"))
 
 
 class SilentLimitsTest(DiscoveryTest):

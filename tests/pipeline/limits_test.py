@@ -130,8 +130,10 @@ class QuotaTest(ServerTest):
         path = url + "/prefix/" + urllib.parse.quote(self.name("\u00fc %"), safe="")
         answer = curl(path, "-X", "PUT", *JSON, body=b'{"max_keys": 7}')
         self.assertEqual((answer.status, answer.json["max_keys"]), (200, 7), answer.body)
+        self.assertEqual(curl(path, "-X", "PUT", *JSON, body=b"{}").status, 200)
         self.assertEqual(self.listed(self.name("\u00fc %"))["max_keys"], 7)
-        for body in (b"{}", b"7", b'{"max_keys": -1}', b'{"max_keys": 1.5}', b'{"keys": 1}', b"x",
+        self.assertEqual(curl(path + "new", "-X", "PUT", *JSON, body=b"{}").status, 400)
+        for body in (b"7", b'{"max_keys": -1}', b'{"max_keys": 1.5}', b'{"keys": 1}', b"x",
                      b'{"max_keys": 1, "burst": 3}', b'{"max_keys": 99999999999999999}'):
             self.assertEqual(curl(path, "-X", "PUT", *JSON, body=body).status, 400, body)
         user = curl(url + "/user/x", "-X", "PUT", *JSON, body=b'{"max_keys": 1}')

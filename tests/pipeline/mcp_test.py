@@ -69,7 +69,7 @@ class McpTest(ServerTest):
             self.assertNotEqual(first["items"], second["items"])
 
     def test_tools(self):
-        curl(self.node.url + "/v1/config/mcp/a%20b", "-X", "PUT", "-H",
+        curl(self.node.url + "/v1/config/mcp/a%20b?force=true", "-X", "PUT", "-H",
              "Content-Type: application/json", body=b'{"value": "${secret:secret/x#y}"}')
         got = self.ask("tools/call", name="read_config", arguments={"key": "mcp/a b"})
         self.assertEqual(got["structuredContent"]["value"], "${secret:secret/x#y}")

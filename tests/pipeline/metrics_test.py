@@ -116,7 +116,7 @@ class RefusalMetrics(unittest.TestCase):
         self.expect(204, "root", "DELETE", "/v1/team/data/no", None, "vault", secrets_refused=0)
 
     def test_schema_violations(self):
-        path, bad = "/v1/config/port", dict(value="text")
+        path, bad = "/v1/config/port", dict(value=1.5)
         self.client.root("PUT", path, dict(value=1))
         self.client.root("PUT", "/v1/schemas/port", dict(type="integer"))
         self.expect(422, "root", "PUT", path, bad, checks_refused=1)

@@ -106,4 +106,5 @@ class ToolsTest(unittest.TestCase):
             f.write("post_hooks: []\n")     # Formatting the code would only take time.
         self.tool("openapi-python-client", "generate", "--path", "openapi.json", "--meta", "none",
                   "--config", "client.yaml", "--output-path", "generated", "--fail-on-warning")
+        self.node.add_environments("prod")
         self.tool("python", HERE + "/generated_client.py", self.node.folder, self.node.url)

@@ -147,10 +147,11 @@ class ScopeTest(unittest.TestCase):
             self.assertEqual(by_query.status, status or by_header.status, name)
 
     def test_an_env_export_leaves_references_to_secrets(self):
-        request(self.node.port, "PUT", "/v1/config/app/key",
+        request(self.node.port, "PUT", "/v1/config/app/key?force=true",
                 dict(value="${secret:secret/missing#k}"))
         a = request(self.node.port, "GET", "/v1/export?format=env&prefix=app/")
-        self.assertEqual(a.body, b"KEY='${secret:secret/missing#k}'\n")
+        self.assertEqual([line for line in a.body.splitlines() if not line.startswith(b"#")],
+                         [b"KEY='${secret:secret/missing#k}'"])
 
 
 @confman_only
@@ -163,6 +164,7 @@ class WriteOptions(unittest.TestCase):
         cls.node = cls.enterClassContext(
             sealed_node(args=["--listen-consul", "127.0.0.1:%d" % cls.consul_port]))
         cls.fixture = Fixture(cls.node)
+        cls.node.add_environments("test", "bulk", "zero")
 
     def cli(self, line, status=0, text=""):
         done = self.fixture.run(shlex.split(line), stdin=None, input=text)
@@ -282,9 +284,14 @@ class WriteOptions(unittest.TestCase):
         self.cli("approle put app --ttl 0")
         self.assertNotIn("77777", self.cli("approle get app").stdout)
 
-    def test_dry_run_of_a_quota_names_removed_limits(self):
+    def test_a_quota_loses_only_a_limit_that_is_set_to_zero(self):
         self.cli("quota set prefix q/ --max-keys 5")
-        self.assertIn("--max-keys 5", self.cli("quota set prefix q/ --rate 9 --dry-run").stderr)
+        preview = self.cli("quota set prefix q/ --max-keys 0 --rate 1 --dry-run")
+        self.assertIn("--max-keys 0", preview.stdout)
+        for options, limits in ("--rate 9", (5, 9)), ("--max-keys 0", (0, 9)):
+            self.cli("quota set prefix q/ " + options)
+            quota, = self.rest(200, "GET", "quotas")["quotas"]
+            self.assertEqual((quota.get("max_keys", 0), quota["rate"]), limits)
 
     def test_dry_run_of_a_cut_over_needs_overwrite_too(self):
         os.mkdir(self.fixture.folder + "/checkout")

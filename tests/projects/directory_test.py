@@ -43,8 +43,9 @@ class DirectoryTest(ProjectTest):
 
 class WholeCluster(DirectoryTest):
     def test_an_export_reproduces_the_projects_in_an_empty_cluster(self):
-        self.put("old/a", 1, "undeclared")
-        self.root.put("projects/old", dict(environments=["undeclared"], services=[]))
+        self.node.add_environments("adopted", rest=self.root)
+        self.put("old/a", 1, "adopted")
+        self.root.put("projects/old", dict(environments=["adopted"], services=[]))
         self.node.cli.must("secret", "put", "db", "word=x", "-e", "prod", "--project", "shop",
                            token=self.token)
         reference = "${secret:shop/@env/db#word}"
@@ -59,11 +60,13 @@ class WholeCluster(DirectoryTest):
         self.cli("plan")
         self.cli("validate")
         with Node() as other:
-            self.assertIn("the user does not exist", other.cli.expect(1, "apply", self.dir).stderr)
+            self.assertIn("write the secret first", other.cli.expect(1, "apply", self.dir).stderr)
+            self.assertIn("the user does not exist",
+                          other.cli.expect(1, "apply", self.dir, "--force").stderr)
             self.assertEqual(other.rest.get("environments")["items"], [])
             for role in MEMBERS:
                 other.rest.put("users/" + self.shop.user(role), dict(roles=[]))
-            other.cli.must("apply", self.dir)
+            other.cli.must("apply", self.dir, "--force")
             other.cli.must("plan", self.dir)
             other.cli.must("export", "--dir", "again")
             self.assertEqual(self.files(pathlib.Path(other.folder) / "again"), files)

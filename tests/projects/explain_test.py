@@ -57,7 +57,8 @@ class WhoCan(VaultTest):
         answer = self.root.get("who-can?" + urlencode(dict(query, verb=verb)))
         found = {(s.pop("type"), s.pop("name")): s for s in answer["subjects"]}
         users = {name: s for (kind, name), s in found.items() if kind in ("user", "account", "key")}
-        for user in (u["name"] for u in self.root.get("users")["users"]):
+        # An account without a credential has permissions, but nobody can use them.
+        for user in {u["name"] for u in self.root.get("users")["users"]} - {"service:keyless"}:
             single = self.can(user, verb, **query)
             if single["allowed"] or single["decided_by"] == "guard":
                 self.assertLessEqual(users.pop(user).items(), single.items())
@@ -100,8 +101,11 @@ class WhoCan(VaultTest):
     def test_every_type_of_subject_is_listed(self):
         def token(**fields):
             return self.vault.post("auth/token/create", fields)["auth"]
-        for name, disabled in ("on", False), ("off", True):
-            self.root.put("service-accounts/" + name, dict(roles=["audit"], disabled=disabled))
+        for name in "on", "off", "keyless":
+            self.root.put("service-accounts/" + name, dict(roles=["audit"]))
+        for name in "on", "off":
+            self.root.post("service-accounts/%s?action=key" % name, {})
+        self.root.put("service-accounts/off", dict(roles=["audit"], disabled=True))
         self.vault.post("sys/auth/ci", dict(type="jwt"))
         for name in "audit", "default":
             self.vault.post("auth/approle/role/" + name, dict(token_policies=[name]))

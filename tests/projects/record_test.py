@@ -106,11 +106,13 @@ class Record(ProjectTest):
         self.assertTrue(own["project"] == "shop" and own["permissions"])
 
     def test_adoption(self):
+        self.node.add_environments("legacy", rest=self.root)
         self.root.set_config("old/a", 1, "legacy")
         self.root.set_config("older/a", 1, "legacy")
         self.root.put("flags/old.on?environment=dev", FLAG)
         self.root.put("secrets/db?namespace=old", dict(data=dict(password="x")))
         self.root.register("old", port=80)
+        self.root.put("secrets/db?namespace=secret", dict(data=dict(password="x")))
         self.root.set_config("old/b", "${secret:secret/db}", "legacy")
         for name in ("old", "older"):
             self.root.put("roles/%s-app" % name, dict(grants=[

@@ -1,7 +1,6 @@
 """References from a project's configs to secrets: @env, and what a write of either side checks."""
 import json
 import os
-import pty
 import subprocess
 
 from lib.events import Events
@@ -178,8 +177,11 @@ class ConfigWriteTest(Case):
         for size in (1, 400):
             values = dict({"k%d" % i: i for i in range(size)}, z=ref("dev/absent%d" % size))
             path = "import?environment=dev&format=json&prefix=%s/" + self.name + "/"
-            self.assertIn("is missing", self.reason(422, self.root, "POST", path % "shop", values))
-            self.assertIn("is missing", self.root.post(path % "other", values)["warning"])
+            for name in "shop", "other":
+                self.assertIn("is missing",
+                              self.reason(422, self.root, "POST", path % name, values))
+            forced = self.root.post(path % "other" + "&force=true", values)
+            self.assertIn("is missing", forced["warning"])
 
     def test_reviewers_see_new_references(self):
         self.share()
@@ -188,17 +190,9 @@ class ConfigWriteTest(Case):
         draft = self.developer.post("drafts", dict(changes=changes))["id"]
         items = self.shop.rest["viewer"].get("drafts/%d" % draft)["items"]
         self.assertEqual([i.get("new_secret_references") for i in items], [None, [user[2:-1]]])
-        words = ["--token", self.shop.tokens["approver"], "draft", "show", str(draft)]
-        self.assertNotIn("new reference", self.node.cli.must(*words))
-        master, slave = pty.openpty()
-        with open(master, "rb", buffering=0) as screen, open(slave, "wb", buffering=0) as terminal:
-            subprocess.run([confman_bin(), "--endpoint", self.node.endpoint, *words],
-                           stdout=terminal, check=True, timeout=120)
-            terminal.write(b"END")
-            shown = b""
-            while not shown.endswith(b"END"):
-                shown += screen.read(4096)
-        self.assertIn("! new reference to a secret: " + user, shown.decode())
+        cli = self.node.cli.using(token=self.shop.tokens["approver"])
+        for run in cli.must, cli.on_terminal:
+            self.assertIn("! new reference to a secret: " + user, run("draft", "show", draft))
 
 
 class SecretWriteTest(Case):
@@ -253,15 +247,18 @@ class OutsideProjectsTest(Case):
         self.cli.must("role", "grant", self.name, "app/", "-e", "dev", "--verbs", "write")
         self.client = self.root.using(token=self.root.login(self.name))
 
-    def test_a_dangling_reference_gets_a_warning(self):
+    def test_a_dangling_reference_needs_force(self):
         self.cli.must("secret", "put", "db/password", "password=a")
         for value, text in ((ref("password", namespace="db"), "did you mean ${secret:secret/db/pa"),
                             (ref("db/password", "user", "secret"), 'has no field "user"')):
             self.assertNotIn("warning", self.client.set_config("app/c", value, "dev"))
-            self.assertIn(text, self.cli.expect(0, "config", "set", "app/a", value).stderr)
+            for status, more in (1, ()), (0, ("--force",)):
+                done = self.cli.expect(status, "config", "set", "app/a", value, *more)
+                self.assertIn(text, done.stderr)
             change = dict(changes=[dict(key="app/b", value=value)])
             for path in ("drafts", "txn?dry_run=true", "txn"):
-                self.assertIn(text, self.root.post(path, change)["warning"], path)
+                self.assertIn(text, self.reason(422, self.root, "POST", path, change), path)
+            self.assertIn(text, self.root.post("txn?force=true", change)["warning"])
         good = ref("db/password", namespace="secret")
         self.assertNotIn("warning", self.root.set_config("app/a", good))
         done = self.cli.expect(1, "secret", "put", "db/password", "user=a")

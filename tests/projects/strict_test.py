@@ -124,6 +124,7 @@ class EnvironmentTest(ProjectTest):
                      change("open/a", 4, environment="prdo"))
 
     def test_what_is_left_in_a_removed_environment_can_be_deleted(self):
+        self.node.add_environments("qa", rest=self.root)
         self.root.set_config("old/a", 1, "qa")
         self.root.put("projects/old", dict(strict=True))
         self.root.delete("config/old/a?environment=qa")

@@ -131,15 +131,16 @@ class Client:
                          getattr(own, method.input_type.name)(**fields),
                          getattr(own, method.output_type.name), tolerate)
 
-    def etcd(self, name, **fields):
-        """Calls a method of etcd over gRPC or through the JSON gateway, at random."""
+    def etcd(self, name, tolerate=None, **fields):
+        """Calls a method of etcd over gRPC or through the JSON gateway, at random. `tolerate` is
+        as for grpc(), and must be a status that the gateway reports as 400."""
         service, request, response, _ = etcd_api.METHODS[name]
         request, response = getattr(etcd, request)(**fields), getattr(etcd, response)
         if name not in GATEWAY or self.random.random() < 0.5:
-            return self.grpc(f"/etcdserverpb.{service}/{name}", request, response)
+            return self.grpc(f"/etcdserverpb.{service}/{name}", request, response, tolerate)
         body = json_format.MessageToDict(request, preserving_proto_field_name=True)
-        return json_format.ParseDict(self.rest("POST", "/v3/" + GATEWAY[name], body).json,
-                                     response())
+        answer = self.rest("POST", "/v3/" + GATEWAY[name], body, (*OK, 400) if tolerate else OK)
+        return json_format.ParseDict(answer.json, response()) if answer.status in OK else None
 
     def etcd_prefix(self, prefix, **more):
         """Returns the keys below a prefix as {rest of the key: value}."""

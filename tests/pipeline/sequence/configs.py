@@ -17,6 +17,11 @@ def text_of(value):
     return value if isinstance(value, str) else json.dumps(value)
 
 
+def typed(value):
+    """A write that names no type would keep the type that the config has."""
+    return {"value": value, "type": {int: "number", str: "string", dict: "json"}[type(value)]}
+
+
 def value_of(item):
     """Decodes a config of our gRPC API."""
     return item.value.decode() if item.type == "string" else json.loads(item.value)
@@ -45,6 +50,11 @@ class Configs(Family):
 
     def expected(self, environment):
         return self.visible(environment, self.values)
+
+    def started(self):
+        for environment in () if self.parents else ENVIRONMENTS[1:]:
+            self.client.rest("PUT", "/v1/environments/" + environment, {})
+            self.parents[environment] = None
 
     def new_value(self):
         n = self.run.fresh()
@@ -88,7 +98,7 @@ class Configs(Family):
         changes = {place: None if place in self.values and self.chance(0.4) else self.new_value()
                    for place in places}
         return changes, [dict(environment=environment, key=key,
-                              **({"op": "delete"} if value is None else {"value": value}))
+                              **({"op": "delete"} if value is None else typed(value)))
                          for (environment, key), value in changes.items()]
 
     # ---- steps ----
@@ -98,23 +108,27 @@ class Configs(Family):
         (environment, key), value = self.pick(self.subjects()), self.new_value()
         changes = {(environment, key): value}
         if self.chance(0.5):
-            self.client.rest("PUT", "/v1/config/" + quote(key), {"value": value},
+            self.client.rest("PUT", "/v1/config/" + quote(key), typed(value),
                              self.status_of(changes), environment=environment)
         else:
             done = self.client.own(
                 "Configs", "Set", "INVALID_ARGUMENT", environment=environment, key=key,
                 value=text_of(value).encode(), change_log="é" * 500,
-                type={int: "number", str: "string", dict: "json"}[type(value)])
+                type=typed(value)["type"])
             same(done is not None, self.is_valid(changes))
         self.settle(changes)
 
     @step(2)
     def put_by_etcd(self):
-        """Schemas do not apply to etcd clients."""
-        place, value = self.pick(self.subjects()), f"etcd {self.run.fresh()}"
-        self.client.etcd("Put", key=("confman/config/%s/%s" % place).encode(), value=value.encode())
-        self.apply({place: value})
-        self.check(*place)
+        """A put keeps the type of the config. It is left out where there is none to keep."""
+        (environment, key), value = self.pick(self.subjects()), self.new_value()
+        if type(self.expected(environment).get(key)) is not type(value):
+            return
+        changes = {(environment, key): value}
+        done = self.client.etcd("Put", "INVALID_ARGUMENT", value=text_of(value).encode(),
+                                key=f"confman/config/{environment}/{key}".encode())
+        same(done is not None, self.is_valid(changes))
+        self.settle(changes)
 
     @step(4)
     def delete(self):
@@ -122,7 +136,7 @@ class Configs(Family):
             return
         environment, key = place = self.pick(list(self.values))
         changes, protocol = {place: None}, self.pick(("rest", "grpc", "etcd"))
-        accepted = protocol == "etcd" or self.is_valid(changes)
+        accepted = self.is_valid(changes)
         if protocol == "rest":
             self.client.rest("DELETE", "/v1/config/" + quote(key), None, self.status_of(changes),
                              environment=environment)
@@ -130,7 +144,9 @@ class Configs(Family):
             same(self.client.own("Configs", "Delete", "INVALID_ARGUMENT", environment=environment,
                                  key=key) is not None, accepted)
         else:
-            self.client.etcd("DeleteRange", key=("confman/config/%s/%s" % place).encode())
+            same(self.client.etcd("DeleteRange", "INVALID_ARGUMENT",
+                                  key=("confman/config/%s/%s" % place).encode()) is not None,
+                 accepted)
         if accepted:
             self.apply(changes)
         self.check(*place)
@@ -152,7 +168,7 @@ class Configs(Family):
         file = self.client.rest("GET", "/v1/export", format=form, environment=source).body
         changes = self.difference(target, {key: self.values.get((source, key)) for key in KEYS})
         self.client.rest("POST", "/v1/import", file, self.status_of(changes), format=form,
-                         environment=target, replace="true")
+                         environment=target, replace="true", prefix="", force="true")
         self.settle(changes)
 
     def difference(self, environment, wanted):
@@ -163,15 +179,15 @@ class Configs(Family):
     def set_parent(self):
         at = self.random.randrange(1, len(ENVIRONMENTS))
         environment, parent = ENVIRONMENTS[at], self.pick((None, *ENVIRONMENTS[:at]))
-        if environment in self.parents and not parent and self.chance(0.5):
+        if not parent and self.chance(0.5):
             self.client.rest("DELETE", "/v1/environments/" + environment, force="true")
-            del self.parents[environment]
+            self.client.rest("PUT", "/v1/environments/" + environment, {})
+            self.parents[environment] = None
         elif self.breaks_inherited(self.values, {**self.parents, environment: parent}):
             self.client.rest("PUT", "/v1/environments/" + environment, {"parent": parent},
                              VIOLATION)
         else:
-            self.client.rest("PUT", "/v1/environments/" + environment,
-                             {"parent": parent} if parent else {})
+            self.client.rest("PUT", "/v1/environments/" + environment, {"parent": parent})
             self.parents[environment] = parent
         self.check(environment, self.pick(KEYS))
         self.run.families["Flags"].look()
