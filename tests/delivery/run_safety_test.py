@@ -452,7 +452,8 @@ class RunFallbackTest(SecretsCase):
     def test_a_slow_reload_is_no_failure(self):
         mark = os.path.join(self.folder, "done")
         self.config("host", "old")
-        process = self.start("--on-change", "exec:until test -e %s; do sleep 0.1; done" % mark)
+        process = self.start("--file", "%s/host=%s/host" % (self.id_, self.folder), "--on-change",
+                             "exec:until test -e %s; do sleep 0.1; done" % mark)
         self.await_states(("running", False))
         self.config("host", "new")
         self.assertIn("has run for a minute", process.stderr.readline())

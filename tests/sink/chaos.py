@@ -32,6 +32,7 @@ QUICK = ("--set", "lease_s=2", "--set", "interval_ms=5")
 @contextlib.contextmanager
 def load(nodes):
     stop = threading.Event()
+    ask(nodes[0], "/v1/secrets/db", dict(data=dict(password=MARKER)), "PUT")
 
     def write():
         while not stop.wait(0.02):
