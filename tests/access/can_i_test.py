@@ -119,8 +119,8 @@ class CanI(unittest.TestCase):
 
     def value(self, kind):
         n = next(self.numbers)
-        return n if kind == "config" else dict(state="ENABLED", variants=dict(a=n),
-                                               defaultVariant="a")
+        return str(n) if kind == "config" else dict(state="ENABLED", variants=dict(a=n),
+                                                    defaultVariant="a")
 
     def store(self, kind, environment, name):
         """Writes a new value as root with a raw write, which every guard lets pass."""
@@ -228,7 +228,9 @@ class CanI(unittest.TestCase):
     def test_raw_shared_rules(self):
         def attempt(user, _, key):
             return self.succeeds(user, "POST", "/v3/kv/put", dict(
-                key=b64(key), value=b64('{"$evaluators": {"beta": true}}')))
+                key=b64(key), value=b64('{"$evaluators": {"beta": {"var": "b"}}}')))
+        self.must("POST", "/v3/kv/put", dict(key=b64("confman/flagset/default"),
+                                             value=b64('{"$evaluators": {"beta": {"var": "a"}}}')))
         self.must("POST", "/v3/kv/put", dict(key=b64("confman/flag/prod/strict-rule"), value=b64(
             '{"variants": {"a": 1}, "defaultVariant": "a", "targeting": {"$ref": "beta"}}')))
         self.compare([("u-blind", "put", "confman/flagset/" + environment)

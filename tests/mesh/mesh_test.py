@@ -332,7 +332,8 @@ class Traffic(Mesh):
         self.assertEqual(set(self.count(web, 500)), {"a1", "a2"})
 
     def test_a_bad_config_past_the_checks(self):
-        self.begin()
+        """Before cluster version 33, writes through etcd's API were not validated."""
+        self.begin(args=["--hold-level", "32"])
         for name in SUBSETS:
             self.plain(name)
         self.plain("v1", service="ledger")

@@ -88,13 +88,13 @@ class Mesh(unittest.TestCase):
     def setUpClass(cls):
         subprocess.run([HERE / "peers.sh", PEERS], check=True)
 
-    def begin(self, ttl_s=86400, before=()):
-        """before: words in front of the members' command."""
+    def begin(self, ttl_s=86400, before=(), args=()):
+        """before: words in front of the members' command. args: further parameters."""
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="confman-mesh-"))
         self.processes = []
         self.cert, key = make_certificate(self.folder)
         self.cluster = Cluster(3, args=["--cert-file", self.cert, "--key-file", key,
-                                        *seal_options(self.folder)])
+                                        *seal_options(self.folder), *args])
         self.members = list(self.cluster.members.values())
         self.addCleanup(self.end)
         for m in self.members:

@@ -129,7 +129,7 @@ class StaleCopy(unittest.TestCase):
                             ("role add r", "role grant r a/ -e default --verbs read --dry-run")):
             eu.cli(*create.split())
             self.assertNotRegex(us.cli(*use.split()), "there is no|does not exist")
-        self.assertIn("there is no approle typo", us.cli("approle", "delete", "typo"))
+        self.assertIn("there is no AppRole typo", us.cli("approle", "delete", "typo", status=1))
 
     def test_a_sealed_server_imports_policies(self):
         eu, = self.enterContext(Federation(sealed=True, eu=1)).ready()
@@ -188,9 +188,9 @@ class StaleCopy(unittest.TestCase):
             for line in "config get k", "get confman/config/default/k":
                 self.assertIn("the session has seen", us.cli(*line.split(), *session, status=1))
             eventually(lambda: not is_connected(us, eu))
-            for line in "service-account set s", "config set k 1":
-                self.assertIn("cannot be read",
-                              us.cli(*line.split(), "--consistency", "home", status=3))
+            for line, said in (("service-account set s", "cannot be read"),
+                               ("config set k 1", "cannot be reached")):
+                self.assertIn(said, us.cli(*line.split(), "--consistency", "home", status=3))
 
     def set_up_routes(self, home):
         """Creates what the rows of lib.routes expect to exist."""
