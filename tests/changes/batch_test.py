@@ -230,7 +230,7 @@ class OverlapTest(Batches):
 class QuotaTest(unittest.TestCase):
     @pytest.mark.check
     def test_a_paused_batch_is_not_awaited_for_ever(self):
-        path = "/v1/import?format=json&replace=true&wait=false"
+        path = "/v1/import?format=json&prefix=&replace=true&wait=false"
         with Node() as node:
             answers = pipelined(node, ("POST", path, {f"k{i}": i for i in range(MANY * 9)}),
                                 ("POST", "/v3/maintenance/alarm", dict(action=1, alarm=1)),

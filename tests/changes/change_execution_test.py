@@ -33,7 +33,7 @@ class ChangeExecutionTest(DiscoveryTest):
     def test_due_drafts_see_earlier_ones_and_keep_their_options(self):
         for key, value in dict(x=1, y="${x}", a=1, b="${a}", c=1, d="${c}").items():
             self.must("PUT", "/v1/config/" + key, {"value": value})
-        drafts = [self.draft(key="y", value=2),
+        drafts = [self.draft(key="y", value="2"),
                   *(self.draft("?force=true", op="delete", key=key) for key in "xca"),
                   self.draft(key="guarded", value=1)]
         self.must("PUT", "/v1/guards/guarded", {"rollout": True})

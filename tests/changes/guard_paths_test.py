@@ -654,7 +654,7 @@ class ClusterTest(unittest.TestCase):
                 us.do("PUT", "config/k", {"value": "reviewed"})
                 eu.do("PUT", "config/k", {"value": "late"})
             us.do("PUT", "guards/k", {"approvals": 1, "refuse_raw": True, "environments": ["prod"]})
-            self.assertEqual(eu.ask("PUT", "config/k", {"value": 1}).json["code"],
+            self.assertEqual(eu.ask("PUT", "config/k", {"value": "1"}).json["code"],
                              "guard_approvals")
             eu.do("PUT", "config/other", {"value": "${k}"})
             answer = ask(eu.door.endpoint, "POST", "/v3/kv/put", raw_put("config/default/k", "1"))

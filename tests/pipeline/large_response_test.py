@@ -128,7 +128,7 @@ class LargeResponseTest(DiscoveryTest):
 
     @pytest.mark.check
     def test_a_backlog_of_large_values_is_delivered(self):
-        first = self.must("PUT", "/v1/config/a", dict(value=0))["revision"]
+        first = self.must("PUT", "/v1/config/a", dict(value="0"))["revision"]
         for value in [b"%d" % i + b"x" * 1400000 for i in range(15)] + [b"last"]:
             self.must("PUT", "/v1/config/a", b'{"value":"%s"}' % value)
         for route in "watch", "subscribe":

@@ -298,6 +298,7 @@ class LoadTest(unittest.TestCase):
     def check_memory_of_unread_watches(self, threads, most):
         streams, value, puts = 30, "x" * 60000, 120   # the system itself keeps some MB of each
         with Node(args=("--queue-bytes-max", "4000000", "--network-threads", str(threads))) as node:
+            node.add_environments("e")
             url = urllib.parse.urlsplit(node.url)
             lazy = []
             for _ in range(streams):
