@@ -149,5 +149,10 @@ broken 'int broken_many(int a);' 'int broken_many(int a)' '{' \
     "$(yes '    if (a & 3) a++;' | head -n 25)" '    return a;' '}'
 refuses 'a function of many ways' 'broken_many has a complexity of 26'
 
+for test in 'n->machine.level < 32' '9 >= m->machine->level' 'v > MACHINE_LEVEL_0_4'; do
+    broken "#define OLD ($test)"
+    refuses 'a version test' 'broken.c:1: a test of the cluster version'
+done
+
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

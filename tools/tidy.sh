@@ -191,5 +191,14 @@ for o in $others $(objects_of io); do [ ! -e "$o" ] || echo "$o"; done |
     >>"$work/out"
 check folders_and_names
 
+# 11. Only the state machine knows old cluster versions. All other code asks machine_supports.
+grep -vE '^src/(core/(machine|region)|link/peer)/|/replica/(cluster_version|peer/peers)\.c$' \
+    "$work/src" | xargs awk '
+    /MACHINE_LEVEL_|peer_since|(machine|[^a-z_]m)(\.|->)(first_)?level *([<>]|[=!]=)/ ||
+    / ([<>]=?|[=!]=) [a-z_>.-]*machine(\.|->)(first_)?level/ {
+        print FILENAME ":" FNR ": a test of the cluster version; ask machine_supports" }' \
+    >"$work/out"
+check versions
+
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

@@ -14,7 +14,8 @@ from lib.cluster import Cluster
 from lib.consul import consul_node
 from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from lib.http_client import Http, b64
-from lib.node import Node, confman_only, wait_until
+from lib.node import confman_only, wait_until
+from lib.release import RELEASES
 
 FAST_LOGIN = ("--bcrypt-cost", "4")
 
@@ -357,17 +358,18 @@ class DiscoveryTest(Base):
         self.call("eve", "POST", "/v3/kv/deleterange", key, 403)
         self.consul("ann", "session/renew/" + session)
 
+    @pytest.mark.soak
     def test_a_session_from_before_version_11(self):
-        self.node = node = consul_node(args=[*FAST_LOGIN, "--hold-level", "10"])
+        self.node = node = consul_node(args=FAST_LOGIN)
         self.addCleanup(node.close)
-        node.start()
+        with RELEASES["0.2"].running():
+            node.start()
         self.addCleanup(setattr, type(self), "endpoint", self.endpoint)
         self.enable_auth(node.endpoint)
         for user in "ann", "eve":
             self.user(user, readwrite=["confman/session/"])
         session = self.consul("ann", "session/create", dict(TTL="1h"))["ID"]
         node.stop()
-        node.args[node.args.index("--hold-level") + 1] = "0"
         node.start()
         for verb in "renew", "destroy":
             self.consul("eve", "session/%s/%s" % (verb, session), status=403)
@@ -561,23 +563,3 @@ class DraftVerbsTest(Base):
         self.user("bob", configs(self.env, "read"), configs("heir", "approve"))
         draft = self.call("root", "POST", "/v1/drafts?$E", dict(changes=[dict(key="k", value=1)]))
         self.call("bob", "POST", "/v1/drafts/%d:comment" % draft["id"], dict(text="why?"))
-
-
-class UpgradeTest(Base):
-    def test_keys_of_0_2_need_no_permission_for_a_hook(self):
-        node = self.enterContext(Node(args=[
-            *QUICK, *FAST_LOGIN, "--rollout-metrics", self.gates.url,
-            "--rollout-hooks", "a=%s/a" % self.gates.url, "--hold-level", "9"]))
-        self.enable_auth(node.endpoint)
-        self.call("root", "PUT", "/v1/config/k?$E", dict(value="old"))
-        self.user("dev", configs(self.env, "write"))
-        node.stop()
-        del node.args[-2:]
-        node.start()
-        wait_until(lambda: self.call("root", "GET", "/v1/cluster")["level"] > 9, SECONDS,
-                   "the cluster version is raised")
-        self.call("root", "PUT", "/v1/config/later?$E", dict(value="old"))
-        self.program("root", "shop; instance=1")
-        self.start("dev", "later", status=403, gates=[dict(hook="a")])
-        self.start("dev", status=403, gates=[dict(query="revenue", max=0)])
-        self.start("dev", gates=[dict(hook="a")])

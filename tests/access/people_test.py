@@ -17,6 +17,7 @@ from lib.http_client import b64
 from lib.issuer import Issuer
 from lib.node import confman_bin, confman_only, free_port, wait_until
 from lib.oidc import ask, start
+from lib.release import RELEASES
 from lib.web import curl
 
 ROOT = ("-u", "root:root")
@@ -426,10 +427,11 @@ class Expiry(People):
         self.assertEqual(self.approvals(draft), 0)
         self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], roles[1:])
 
-    @pytest.mark.check
+    @pytest.mark.soak
     def test_an_older_cluster_counts_the_week_from_its_upgrade(self) -> None:
         set_clock = self.enterContext(fake_clock(self.folder))
-        self.node = start(self.issuer, "--hold-level", "31")
+        with RELEASES["0.2"].running():
+            self.node = start(self.issuer)
         self.addCleanup(self.node.close)
 
         def restart(day: int, *options: str) -> None:

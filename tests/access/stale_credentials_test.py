@@ -72,7 +72,7 @@ class ExpiredTokenTest(AuthenticatedCluster):
 
 @pytest.mark.check
 def test_a_higher_ttl_does_not_bring_back_an_expired_token():
-    with Cluster(1, args=["--bcrypt-cost", "4", "--hold-level", "26"]) as cluster:
+    with Cluster(1, args=["--bcrypt-cost", "4"]) as cluster:
         member = cluster.leader()
 
         def login():
@@ -83,9 +83,7 @@ def test_a_higher_ttl_does_not_bring_back_an_expired_token():
             member.kill()
             member.args = ["--auth-token-ttl", str(ttl_s)]
             member.start().wait_ready()
-            wait_until(lambda: member.metrics()["confman_level"] > 26, 60, "the version is raised")
         Users(member.endpoint)
-        without_ttl = login()
         restart(3000)
         valid = login()
         restart(1)
@@ -94,7 +92,7 @@ def test_a_higher_ttl_does_not_bring_back_an_expired_token():
         restart(3600)
         assert [
             member.rest.ask("GET", "me", token=token).status
-            for token in (without_ttl, valid, expired)] == [200, 200, 401]
+            for token in (valid, expired)] == [200, 401]
 
 
 @pytest.mark.check

@@ -522,13 +522,6 @@ class WithdrawnKey(unittest.TestCase):
         return set_clock
 
     @pytest.mark.check
-    def test_a_stream_ends_with_a_url_that_records_no_credential(self) -> None:
-        set_clock = self.start_with_clock("--hold-level", "9")
-        events = self.open(self.ticket())
-        set_clock(3)
-        wait_until(lambda: not events.readline(), SECONDS, "the stream ends")
-
-    @pytest.mark.check
     def test_a_stream_outlasts_its_url_but_not_its_credential(self) -> None:
         set_clock = self.start_with_clock()
         short_lived = self.open(self.ticket())

@@ -81,17 +81,6 @@ def test_the_last_attempt_of_a_revocation_succeeds(member):
     assert http(member, "GET", "roles/r") == expected
 
 
-@pytest.mark.skipif(target() != "confman", reason="uses the REST API")
-def test_cluster_version_26_needs_no_preconditions():
-    with server("--hold-level", "26") as member:
-        wait_until(lambda: member.metrics()["confman_level"] == 26, 60, "the version is 26")
-        set_role(member, "a")
-        http(member, "POST", "users/u?action=update", {"add_roles": ["r"]}, 404)
-        http(member, "PUT", "users/u", {"roles": []})
-        assert http(member, "POST", "users/u?action=update", {"add_roles": ["r"]})["roles"] == ["r"]
-        assert http(member, "POST", REVOKE + "&ranges=true", grant("a"))["permissions"] == []
-
-
 @pytest.mark.cluster
 @pytest.mark.soak
 class ConcurrentRolesTest(unittest.TestCase):

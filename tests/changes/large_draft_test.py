@@ -151,7 +151,3 @@ class ServersTest(unittest.TestCase):
         ended(shop["ci"], batch)
         self.assertEqual(shop["ci"].get(draft)["state"], "published")
         self.assertEqual(shop["ci"].get(EXPORT + "shop/"), VALUES)
-
-    def test_it_needs_the_cluster_version(self):
-        rest = self.enterContext(Node(args=("--hold-level", "31"))).rest
-        self.assertEqual(rest.ask("POST", "drafts", changes("app/", 121)).json["code"], "level")

@@ -46,7 +46,6 @@ SOAK = [
     "delivery/push.py --storm",
     "storage/corrupt.py",
     "cluster/upgrade.py",
-    "vault/vault_upgrade.py",
     "services/services.py --kills 9",
     "services/health.py",
     "cluster/failover.py --rounds 20",

@@ -141,10 +141,9 @@ def too_far(keeper):
     m = keeper.cluster.members[keeper.restarts[0][0]]
     others = [o for o in keeper.cluster.members.values() if o is not m]
     old, new = SPEAKS["old"][0], SPEAKS["new"][0]
-    advice = "first run a release that speaks %d as well as %d on every member" % (old, new)
-    refusal = "the caller speaks %d to %d, the called one %d to %d; " + advice
-    expect(keeper, refusal % (old, old, new, new) in log_of(m) and
-           all(refusal % (new, new, old, old) in log_of(o) for o in others),
+    refusal = "the caller speaks %d to %d, the called one %d to %d; the %s is too old"
+    expect(keeper, refusal % (old, old, new, new, "caller") in log_of(m) and
+           all(refusal % (new, new, old, old, "called one") in log_of(o) for o in others),
            "all say why they refuse each other, and what to do")
     status, output = keeper.script("both", "--dry-run")
     expect(keeper, status == 1 and "not ready: no leader" in output and len(keeper.restarts) == 1,

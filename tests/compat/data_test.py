@@ -128,3 +128,12 @@ def test_everything_is_readable_and_writable_after_the_migration(release, names,
         changes = [line for site in sites for line in changed_answers(release, site)]
         assert not changes, "\n".join(changes)
         write_everywhere(sites)
+
+
+@pytest.mark.parametrize("release", RELEASES.values(), ids=list(RELEASES))
+def test_only_environments_of_0_1_and_0_2_get_the_old_precedence(release, tmp_path):
+    with unpacked(release, stored.ALONE, "killed", tmp_path) as [site]:
+        await_upgrade(site.start())
+        staging = site.root.get("environments/staging")
+        assert staging["parent"] == "default"
+        assert staging.get("spring_old_precedence", False) != stored.has(release, "0.3")

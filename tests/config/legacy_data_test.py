@@ -1,6 +1,6 @@
 """Configs and environments of releases 0.1 and 0.2 keep their meaning after an upgrade."""
 import json
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import grpc
 import pytest
@@ -9,10 +9,10 @@ from lib.fleet import SECONDS, ask
 from lib.grpc_client import Service
 from lib.libconfman import OK, Driver
 from lib.node import Node, target, wait_until
+from lib.release import RELEASES
 from lib.seal import sealed_node
 from lib.web import curl
 
-APPROVAL = {"approvals": 1, "environments": ["prod"]}
 TEXTS = {"greeting": "Hello ${user}", "open": "${x", "pattern": "${a b}"}
 
 
@@ -32,50 +32,48 @@ class Server:
         found = self.call("GET", "/spring/shop/" + profiles)["propertySources"]
         return [(s["name"], s["source"]) for s in found if s["source"]]
 
-    def upgrade(self, level=None):
+    def upgrade(self):
         self.node.stop()
-        self.node.args = ["--bcrypt-cost", "4"] + (["--hold-level", str(level)] if level else [])
+        self.node.args = []
         self.node.start()
-        wait_until(lambda: self.call("GET", "/v1/cluster")["level"] >= (level or 32), SECONDS,
-                   "the cluster version has risen")
+        wait_until(lambda: self.call("GET", "/v1/cluster")["migrated"], SECONDS, "it has migrated")
 
 
 @pytest.fixture(name="old")
 def old_fixture():
-    with Node(args=["--hold-level", "9", "--bcrypt-cost", "4"]) as node:
+    """A cluster at version 32, with the list that release 0.4 wrote after an upgrade from 0.2."""
+    with Node(args=["--hold-level", "32"]) as node:
         server = Server(node)
         server.set("default", "shop/debug", True)
         server.set("prod", "shop/host", "prod.db")
+        node.etcd.put("confman/legacy-environments", "prod\neu metrics emptied\n")
         yield server
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
-def test_an_environment_gains_nothing_from_default(old):
+def test_the_old_precedence_becomes_a_field(old):
     own = [("confman:prod/shop", {"host": "prod.db"})]
+    inherited = ("confman:shop (inherited)", {"debug": True})
+    old.set("new", "other/key", 1)
     assert old.sources("prod") == own
     old.upgrade()
     assert old.sources("prod") == old.sources("prod,metrics") == own
-    old.call("DELETE", "/v1/config/shop/host?environment=prod")
-    assert old.sources("prod") == []
+    assert (old.sources("emptied"), old.sources("new")) == ([], [inherited])
+    assert {e["name"] for e in old.call("GET", "/v1/environments")["items"]
+            if e.get("spring_old_precedence")} == {"prod", "eu", "metrics", "emptied"}
     old.call("PUT", "/v1/environments/prod", {})
-    old.call("DELETE", "/v1/environments/prod")
-    old.set("prod", "shop/host", "prod.db")
-    old.upgrade()
     assert old.sources("prod") == own
-    assert old.sources("pro") == [("confman:shop (inherited)", {"debug": True})]
-    old.node.cli.must("put", "confman/legacy-environments", "default")
-    assert [name for name, _ in old.sources("prod")] == ["confman:shop-prod",
-                                                         "confman:shop (inherited)"]
+    old.call("PUT", "/v1/environments/prod", {"spring_old_precedence": False})
+    assert old.sources("prod") == [("confman:shop-prod", {"host": "prod.db"}), inherited]
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
-def test_a_cluster_that_ran_0_3_keeps_its_rules(old):
-    old.call("PUT", "/v1/guards/shop/", APPROVAL)
-    old.upgrade(31)
+def test_the_migration_takes_several_transactions_for_many_environments(old):
+    names = {f"e{i}" for i in range(150)}
+    old.node.etcd.put("confman/legacy-environments", " ".join(names))
     old.upgrade()
-    assert old.sources("prod") == [("confman:shop-prod", {"host": "prod.db"}),
-                                   ("confman:shop (inherited)", {"debug": True})]
-    old.set("default", "shop/debug", False, status=(409,))
+    assert {e["name"] for e in old.call("GET", "/v1/environments")["items"]
+            if e.get("spring_old_precedence")} == names
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
@@ -94,32 +92,23 @@ def test_sources_keep_their_names_and_order(old):
     assert old.call("GET", "/spring/shop-eu.json")["debug"] is True
 
 
-@pytest.mark.skipif(target() != "confman", reason="only confman has this API")
-def test_an_old_guard_covers_as_much_as_a_new_one(old):
-    old.call("PUT", "/v1/guards/shop/", APPROVAL)
-    old.upgrade()
-    for environment, key in ("prod", "application/x"), ("prod", "shop"), ("default", "shop/n"):
-        old.set(environment, key, "covered", status=(409,))
-    assert old.node.etcd.refusal("Put", key=b"confman/config/prod/shop/host")
-
-
 # Configs from before release 0.3 keep the meaning of text that looks like a reference.
 
 
 @pytest.fixture(scope="module")
 def node():
     server = sealed_node()
-    server.args += ["--hold-level", "9"]
-    with server:
+    with ExitStack() as stack:
+        with RELEASES["0.2"].running():
+            stack.enter_context(server)
         for key, value in TEXTS.items():
             server.etcd.put("confman/config/default/shop/" + key, value)
         server.etcd.put("confman/config/default/vault/key", "${user}:${secret:secret/db#password}")
         curl(server.url + "/v1/secrets/db", "-X", "PUT", "-H", "Content-Type: application/json",
              body=json.dumps({"data": {"password": "p", "unset": None}}).encode())
-        server.cli.must("config", "set", "db", '{"a": "${secret:secret/db#unset}"}', "--type",
-                        "json", "--force")
+        Server(server).call("PUT", "/v1/config/db?force=true",
+                            {"value": {"a": "${secret:secret/db#unset}"}})
         server.stop()
-        del server.args[-2:]
         server.start()
         yield server
 
@@ -129,6 +118,7 @@ def spring(node, application, *more):
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+@pytest.mark.soak
 def test_every_reader_gets_the_text(node):
     assert spring(node, "shop").json["propertySources"][0]["source"] == TEXTS
     assert b"Hello ${user}" in curl(node.url + "/v1/export?format=env&prefix=shop/").body
@@ -140,7 +130,7 @@ def test_every_reader_gets_the_text(node):
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
-@pytest.mark.check
+@pytest.mark.soak
 def test_libconfman_gets_the_text(node):
     with closing(Driver(node.endpoint, DRIVER_RESOLVE="1")) as driver:
         driver.ask("copy", "default", "shop/", 0)
@@ -150,16 +140,19 @@ def test_libconfman_gets_the_text(node):
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+@pytest.mark.soak
 def test_a_value_that_leads_to_a_secret_is_never_text(node):
     assert spring(node, "vault").json["code"] == "reference_unknown"
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+@pytest.mark.soak
 def test_a_json_config_gets_a_null_field(node):
     assert curl(node.url + "/v1/config/db?resolve=true").json["value"] == {"a": None}
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
+@pytest.mark.soak
 def test_a_reader_with_a_narrow_grant_gets_only_text_that_names_nothing(node):
     for line in ("role grant app shop/ --environment default --verbs read",
                  "role grant app application/ --environment default --verbs read",

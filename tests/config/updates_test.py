@@ -310,18 +310,6 @@ class ConcurrentUpdatesTest(ConcurrentCase):
                          [200, 200])
 
 
-class ClusterVersion12Test(ConcurrentCase):
-    """Before the atomic command exists, users and roles are changed in steps."""
-    args = ("--hold-level", "12")
-
-    def test_roles(self):
-        wanted = [[{"right": "read", "prefix": "%s%d/" % (p, i)} for i in range(3)] for p in "abc"]
-        puts = [("PUT", "/v1/roles/r", {"permissions": permissions}) for permissions in wanted]
-        self.assertEqual(self.together(*puts), [200] * 3)
-        self.assertIn(self.must("GET", "/v1/roles/r")["permissions"], wanted)
-        self.assertEqual(self.must("GET", "/v1/cluster")["level"], 12)
-
-
 # Every native route with GET and PUT accepts the object that its GET returned.
 
 

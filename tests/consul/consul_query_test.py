@@ -134,18 +134,6 @@ class QueryTest(DiscoveryTest):
         self.assertEqual(ask(self.dns_port, "other.query.consul").rcode(), dns.rcode.REFUSED)
 
 
-class OldClusterTest(DiscoveryTest):
-    args = ("--hold-level", "13")
-
-    def test_queries_and_agents_need_cluster_version_14(self):
-        status, text = self.call("POST", "query", dict(Name="q", Service=dict(Service="web")))
-        self.assertEqual((status, "cluster version 14" in text), (500, True), text)
-        self.assertEqual(self.must("GET", "query"), [])
-        self.assertEqual(request(self.node.consul_port, "PUT", "/v1/agent/service/register",
-                                 dict(Name="web"), {"X-Confman-Node": "host"}).status, 500)
-        self.assertNotIn("web", self.must("GET", "catalog/services"))
-
-
 @confman_only
 class FailoverTest(unittest.TestCase):
     def test_local_first_then_other_regions(self):

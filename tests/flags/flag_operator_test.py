@@ -1,7 +1,7 @@
 """The operations that confman adds to flagd's, for imported flags."""
 import json
 
-from lib.node import Node, ServerTest, confman_only, wait_until
+from lib.node import ServerTest, confman_only
 from lib.web import curl
 
 X = {"var": "x"}
@@ -78,20 +78,3 @@ class OperatorTest(ServerTest):
             done = self.put(rule)
             self.assertEqual(done.returncode, 1)
             self.assertIn(why, done.stderr)
-
-    def test_refused_until_all_members_know_them(self):
-        def flag(rule):
-            return json.dumps({**ON_OFF, "targeting": {"if": [rule, "on"]}})
-        with Node(args=["--hold-level", "31"]) as old:
-            wait_until(lambda: old.rest.get("cluster")["level"] == 31, 60, "cluster version 31")
-            for rule in [rule for rule, _ in CASES] + [{"random": []}]:
-                self.assertEqual(curl(old.url + "/v1/flags/f", "-X", "PUT",
-                                      body=flag(rule).encode()).json["code"], "level", rule)
-            for file in ({"flags": {"f": json.loads(flag({"lower": X}))}},
-                         {"flags": {f"f{i}": json.loads(flag({"lower": X} if i == 299 else X))
-                                    for i in range(300)}},
-                         {"flags": {}, "$evaluators": {"r": {"lower": X}}}):
-                done = old.cli.run("flag", "import", "-", stdin=json.dumps(file))
-                self.assertIn("newer cluster version", done.stderr)
-            self.assertEqual(old.rest.get("flags")["flags"], [])
-            old.cli.expect(0, "flag", "set", "f", flag({"version": ["growthbook", X, ">", "1"]}))

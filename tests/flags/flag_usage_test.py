@@ -141,15 +141,6 @@ class OneMemberTest(unittest.TestCase):
             self.assertEqual(after["cart"][field], before["cart"][field])
         self.assertGreater(after["idle"]["unused_since"], before["cart"]["last"])
 
-    def test_an_older_cluster_version_counts_but_claims_nothing(self):
-        node = self.start("cart", args=("--hold-level", "31"))
-        evaluate(node.rest, "cart")
-        self.assertEqual(totals(node.rest), dict(cart=1))
-        self.assertNotIn("unused_since", usage(node.rest)["cart"])
-        self.assertIn("cluster version",
-                      node.cli.expect(1, "flag", "list", "--unused", "1s").stderr)
-        self.assertEqual(node.rest.metric("confman_flag_usage_saves_total"), 0)
-
     def test_a_subscriber_to_definitions_hides_its_flags(self):
         node = self.start("shop.cart", "idle")
         for prefix, left in ("&own=true", ["idle", "shop.cart"]), ("shop.", ["idle"]), ("", []):

@@ -25,7 +25,6 @@ EAGER = (("grpc.initial_reconnect_backoff_ms", 100), ("grpc.min_reconnect_backof
          ("grpc.max_reconnect_backoff_ms", 300))
 TMPFS_BYTES = 3 << 30       # half an hour of load, uncompacted, in checkpoints and logs
 TOKEN = "tests-cluster"
-FIRST_LEVEL = 3
 
 
 class EtcdKind:
@@ -224,13 +223,7 @@ class Cluster:
         for m in self.members.values():
             m.wait_ready()
             m.id = wait_until(m.status, 10, "member %d answers" % m.number).header.member_id
-        if self.kind == "confman" and "--hold-level" not in self.args:
-            wait_until(self.level_is_raised, 30, "all members have the level that they know")
         return self
-
-    def level_is_raised(self):
-        """A majority is ready before it has met the last member, at the first level."""
-        return all(m.metrics()["confman_level"] > FIRST_LEVEL for m in self.members.values())
 
     def running(self):
         return [m for m in self.members.values() if m.process is not None and not m.paused]

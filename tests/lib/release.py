@@ -7,6 +7,7 @@ import re
 import subprocess
 import tempfile
 from typing import NamedTuple
+from unittest import mock
 
 from lib.node import ROOT
 
@@ -62,6 +63,10 @@ class Release(NamedTuple):
         if "CONFMAN_RELEASES" in os.environ:
             return os.path.join(ROOT, os.environ["CONFMAN_RELEASES"], "confman-" + self.name)
         return self.build("confman")
+
+    def running(self):
+        """A context in which servers and commands are started with this release's binary."""
+        return mock.patch.dict(os.environ, CONFMAN_BIN=self.binary())
 
 
 def read_table():

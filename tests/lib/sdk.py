@@ -50,7 +50,7 @@ import tempfile
 import threading
 import time
 
-from lib.cluster import FIRST_LEVEL, Cluster
+from lib.cluster import Cluster
 from lib.node import ROOT, free_port, make_certificate
 from lib.seal import make_key
 
@@ -86,8 +86,6 @@ class SecureCluster(Cluster):
 
     def start(self):
         self.start_stopped_members()
-        poll(lambda: self.call("GET", "/v1/cluster")["level"], lambda level: level > FIRST_LEVEL,
-             "the cluster version is raised")
         self.call("POST", "/v3/auth/user/add", dict(name="root", password=PASSWORD))
         self.call("POST", "/v3/auth/role/add", dict(name="root"))
         self.call("POST", "/v3/auth/user/grant", dict(user="root", role="root"))

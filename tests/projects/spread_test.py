@@ -8,9 +8,8 @@ from lib import oidc
 from lib.backups import confman, save
 from lib.events import Events
 from lib.issuer import Issuer
-from lib.node import wait_until
 from lib.projects import Team, enable_auth
-from lib.regions import PATIENCE, Federation, eventually
+from lib.regions import Federation, eventually
 from lib.seal import sealed_node
 
 LIST = "config?prefix=shop/&environment="
@@ -108,24 +107,3 @@ def test_a_removed_member_stays_removed_after_a_failover():
         for region in eu, us:
             eventually(lambda r=region: r.get("users/shop-developer")["roles"] == [])
             assert region.get("users/shop-viewer")["roles"] == ["approver@shop"]
-
-
-@pytest.mark.check
-@pytest.mark.cluster
-def test_a_region_serves_a_project_once_it_has_the_cluster_version():
-    """Until then its members could disagree about a permission."""
-    with Federation(eu=1, us=1) as f:
-        held = f.regions[1].door
-        held.kill()
-        held.wipe()
-        held.args += ["--hold-level", "31"]
-        held.start()
-        eu, us = join(f)
-        key = Team(eu, "shop").tokens["prod"]
-        f.settle()
-        us.expect(403, "GET", LIST + "prod", token=key)
-        held.stop()
-        del held.args[-2:]
-        held.start().wait_ready(PATIENCE)
-        wait_until(lambda: us.ask("GET", LIST + "prod", token=key).status == 200, PATIENCE,
-                   "the key works")

@@ -66,20 +66,6 @@ def test_the_last_region_is_told_how_to_write_again() -> None:
         assert writes(us)
 
 
-def test_the_setting_waits_for_the_upgrade_of_all_regions() -> None:
-    with Federation(["--hold-level", "31"], eu=1, us=1) as f:
-        eu, us = f.join()
-        eu.door.stop()
-        eu.door.args[eu.door.args.index("--hold-level") + 1] = "0"
-        eu.door.start().wait_ready()
-        eventually(lambda: eu.get("regions")["level"] >= 32)
-        f.settle()
-        eventually(lambda: all(r["health"] != "down" for r in eu.get("regions")["regions"]))
-        for words in ["failover-mode", "manual"], ["mark", "us", "shard"]:
-            assert "us is below cluster version 32" in eu.cli("region", *words, status=1)
-        assert failover(us) == failover(eu) == dict(mode="unfenced", fencing=False, shards=[])
-
-
 @pytest.mark.check
 def test_automatic_failover_works_more_than_once() -> None:
     with Federation(eu=1, us=1, ap=1) as f:

@@ -207,20 +207,3 @@ class LostRegion(unittest.TestCase):
         self.assertEqual((found["approvals"]["needed"], found["approvals"]["given"]), (1, []))
         self.assertEqual((found["changes"][0]["value"], found["changes"][0]["type"]),
                          ("/w==", "bytes"))
-
-
-@confman_only
-class OlderRegion(unittest.TestCase):
-    def test_both_commands_are_refused(self):
-        with Federation(["--hold-level", "31"], eu=1, us=1) as federation:
-            eu, us = federation.join()
-            us.door.stop()
-            us.door.args[us.door.args.index("--hold-level") + 1] = "0"
-            us.door.start().wait_ready()
-            eventually(lambda: us.get("regions")["level"] >= 32)
-            federation.settle()
-            eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
-            for region in eu, us:
-                for words in ["failover", "us"], ["recover"]:
-                    self.assertIn("eu is below cluster version 32",
-                                  region.cli("region", *words, status=1))

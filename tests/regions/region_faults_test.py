@@ -343,20 +343,6 @@ class BadInput(Regions):
         trust(us, eu)
         self.equal()
 
-    def test_a_cluster_below_the_level_joins_after_its_upgrade(self):
-        eu, us = self.clusters(eu=1, us=1)
-        us.door.stop()
-        us.door.wipe()
-        us.door.args.append("--hold-level=7")
-        start(us.door)
-        eu.cli("region", "add", "eu")
-        self.assertEqual(eu.ask("PUT", "regions/us?wait_ms=100", dict(peers=us.peers)).status, 504)
-        eventually(lambda: "release that knows regions" in eu.cli("region", "status"))
-        us.door.stop()
-        us.door.args.pop()
-        start(us.door)
-        self.equal()
-
     def test_an_unreachable_region_waits_until_it_is_withdrawn(self):
         eu, us = self.clusters(eu=1, us=1)
         us.door.kill()

@@ -15,7 +15,6 @@ import pytest
 from lib.backups import copy_disk
 from lib.etcd_api import pb
 from lib.issuer import Issuer
-from lib.node import wait_until
 from lib.region_secrets import vault
 from lib.regions import PATIENCE, Federation, Region, eventually, request, request as send, shared
 
@@ -68,14 +67,6 @@ class LargeRecordTest(unittest.TestCase):
         self.assert_too_large(on_set(eu, "deleterange"))
         self.assert_stream_flows(eu, us)
         self.assertEqual((set_size(eu), set_size(us)), (400, 400))
-
-    def test_record_from_an_older_cluster_version_arrives_by_comparison(self):
-        eu, us = self.start("--hold-level", "9")
-        # 32 MB: this fits into a frame, but not into the receiver's log.
-        self.assertEqual(add(eu, range(410)).status, 200)
-        wait_until(lambda: set_size(us) == 410, 3 * PATIENCE, "us has the whole set")
-        self.assert_stream_flows(eu, us)
-        self.assertIn("a record is too large to send", eu.door.log())
 
     def test_large_value(self):
         eu, us = self.start("--request-bytes-max", str(64 << 20))

@@ -637,30 +637,3 @@ def test_lifting_a_restriction_is_not_reported_as_a_repair():
                     put(eu, "busy")
             assert [text for text in repairs.result() if "entries repaired: 0" not in text] == []
             assert "repaired" not in [a["kind"] for a in eu.get("regions")["alarms"]]
-
-
-def test_associated_data_of_an_old_key_on_a_worker_thread():
-    """A key from before cluster version 8 is used on a worker thread if another home has made an
-    asymmetric key with its name."""
-    with Federation(["--hold-level", "4"], eu=1, us=1) as federation:
-        eu, us = federation.ready()
-        transit(eu, "keys/k")
-        for m in federation.members:
-            m.stop()
-            m.args[m.args.index("--hold-level") + 1] = "0"
-            m.start()
-        federation.join()
-        transit(eu, "keys/signing", type="ed25519", exportable=True, allow_plaintext_backup=True)
-        data = [base64.b64encode(b"%04d" % i * 100).decode() for i in range(500)]
-        made = transit(eu, "encrypt/k",
-                       batch_input=[dict(plaintext=TEXT, associated_data=d) for d in data])
-        batch = [dict(ciphertext=item["ciphertext"], associated_data=d)
-                 for item, d in zip(made["batch_results"], data)]
-        federation.settle()
-        with federation.without(us):
-            us.cli("region", "home", "confman/", "us", "--force")
-            write(eu, "transit/restore/k", force=True, **read(eu, "transit/backup/signing"))
-            transit(us, "keys/k/rotate")
-        await_published(federation)
-        results = transit(us, "decrypt/k", batch_input=batch)["batch_results"]
-        assert {item.get("plaintext") for item in results} == {TEXT}

@@ -61,17 +61,6 @@ def test_a_failed_gate_rolls_back(cause: str) -> None:
         eventually(lambda: client.values == dict(a="old"))
 
 
-def test_a_report_that_cannot_be_updated_holds_the_rollout() -> None:
-    with regions("--hold-level", "29") as (eu, us, _):
-        path = start_baking(eu)
-        us.cli("region", "drain", "us")
-        eventually(lambda: eu.get(path)["state"] == "held")
-        assert "region us is not reporting: an operator has drained it" in eu.get(path)["why"]
-        assert "bake_left_ms" not in eu.get(path)
-        us.cli("region", "rejoin")
-        eventually(lambda: eu.get(path).get("bake_left_ms"))
-
-
 def test_each_fault_that_blocks_reports_holds_the_rollout() -> None:
     def corrupt(on):
         with contextlib.closing(us.door.api()) as api:

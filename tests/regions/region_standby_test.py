@@ -569,23 +569,3 @@ class Standby(unittest.TestCase):
         self.assertIn("on standby", copy.cli("flag", "disable", "sale", status=1))
         self.assertIn("on standby", copy.ask("PUT", "config/k", dict(value=1)).json["detail"])
         self.assertNotIn("fenced", [a["kind"] for a in copy.get("regions")["alarms"]])
-
-    @pytest.mark.soak
-    def test_an_upgraded_copy_beside_older_regions(self):
-        f = self.enterContext(Federation(["--hold-level", "11"], eu=1, us=1))
-        eu, us = f.join()
-        eu.cli("region", "share", "r/", "replicated")
-        f.settle()
-        eu.cli("snapshot", "save", f.folder + "/backup.snap")
-        copy = f.restore_elsewhere(f.folder + "/backup.snap")
-        self.assert_on_standby(copy)
-        eu.do("PUT", "keys/r/original", "v")
-        us.sees("r/original", "v")
-
-        eu.door.kill()
-        copy.cli("region", "rejoin", "--force")
-        us.cli("region", "add", "eu", "--peer", copy.peers[0])
-        copy.sees("r/original", "v")
-        eventually(lambda: copy.ask("PUT", "keys/r/copy", "v").status < 300)
-        us.sees("r/copy", "v")
-        self.assertFalse(copy.get("regions")["upgraded"])

@@ -1,54 +1,15 @@
-"""Regions that are upgraded one at a time: their cluster version, load, and environments from older
-releases."""
+"""Regions that are upgraded one at a time: under load, and what an old region may do."""
 import http.client
 import itertools
-import os
 import threading
-import unittest
-from unittest import mock
 
 import pytest
 
 from lib.region_secrets import Readable, encrypt, put, rotate_all, take_home, transit
-from lib.regions import PATIENCE, Federation, eventually, request
+from lib.regions import PATIENCE, Federation, eventually
 from lib.release import RELEASES
 
 pytestmark = pytest.mark.cluster
-
-HOLD = ["--hold-level", "11"]
-
-
-def upgrade(region):
-    region.door.stop()
-    region.door.args = [a for a in region.door.args if a not in HOLD]
-    region.door.start().wait_ready(PATIENCE)
-
-
-@pytest.mark.check
-class Upgrade(unittest.TestCase):
-    """Regions use cluster version 12 among themselves only once all of them have it."""
-
-    def test_opens_with_the_last_region_and_then_refuses_older_ones(self):
-        f = self.enterContext(Federation(HOLD, eu=1, us=1, ap=1))
-        eu, us, ap = f.ready()
-        f.regions = [eu, us]
-        f.join()
-        upgrade(eu)
-        f.settle()
-        us.cli("config", "set", "a", "1")
-        self.assertEqual([r.get("regions")["upgraded"] for r in (eu, us)], [False, False])
-        self.assertIn("cluster version 12", eu.cli("region", "status"))
-
-        upgrade(us)
-        eventually(lambda: all(r.get("regions")["upgraded"] for r in (eu, us)))
-        self.assertNotIn("cluster version 12", eu.cli("region", "status"))
-        add = ("region", "add", "ap", "--peer", ap.peers[0])
-        self.assertIn("Upgrade all its members", eu.cli(*add, status=1))
-        self.assertFalse(eu.get("regions")["pending"])
-
-        upgrade(ap)
-        eu.cli(*add)
-        self.assertTrue(ap.get("regions")["upgraded"])
 
 
 class Writer(threading.Thread):
@@ -91,7 +52,7 @@ class UpgradeUnderLoad(Readable):
     """Regions of release 0.2 are upgraded one at a time, under load."""
 
     def test_everything_stays_readable(self):
-        with mock.patch.dict(os.environ, CONFMAN_BIN=RELEASES["0.2"].binary()):
+        with RELEASES["0.2"].running():
             f = self.enterContext(Federation(eu=1, us=1, ap=1))
             eu, us, ap = f.join()
             eu.cli("region", "share", "carts/", "replicated")
@@ -144,38 +105,36 @@ class UpgradeUnderLoad(Readable):
                              & {a["kind"] for a in r.get("regions")["alarms"]})
 
 
-# All regions agree on which environments come from release 0.1 or 0.2.
-
-HOLD_LEGACY = ["--hold-level", "9"]
 OWN = [("confman:prod/shop", {"host": "prod.db"})]
 
 
 def sources(region):
-    found = request(region.door.port, "GET", "/spring/shop/prod").json["propertySources"]
+    found = region.ask("GET", "/spring/shop/prod").json["propertySources"]
     return [(s["name"], s["source"]) for s in found if s["source"]]
 
 
-def upgrade_from_legacy(region):
-    member = region.door
-    member.stop()
-    at = member.args.index(HOLD_LEGACY[0])
-    del member.args[at:at + 2]
-    member.start()
-    member.wait_ready()
-    eventually(lambda: region.get("cluster")["level"] >= 32, "the cluster version has risen")
+def upgrade(region):
+    region.door.stop()
+    region.door.start().wait_ready(PATIENCE)
 
 
-@pytest.mark.check
-def test_the_home_region_is_upgraded_last():
-    with Federation(HOLD_LEGACY, eu=1, us=1) as federation:
+@pytest.mark.soak
+def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
+    with RELEASES["0.2"].running():
+        federation = Federation(eu=1, us=1).__enter__()
+        request.addfinalizer(lambda: federation.__exit__(None, None, None))
         eu, us = federation.join()
-        eu.cli("config", "set", "shop/debug", "true")
-        eu.cli("config", "set", "shop/host", "prod.db", "--environment", "prod")
-        eventually(lambda: sources(us) == OWN)
-        upgrade_from_legacy(us)
-        assert sources(us) == OWN
-        upgrade_from_legacy(eu)
-        eventually(lambda: us.count("confman/legacy-environments") == 1, "the list has arrived")
-        eu.do("DELETE", "config/shop/host?environment=prod")
-        eventually(lambda: sources(us) != OWN)
-        assert sources(eu) == sources(us) == []
+    eu.do("PUT", "config/shop/debug", dict(value=True))
+    upgrade(us)
+    eu.do("PUT", "config/shop/later", dict(value=1))
+    eventually(lambda: us.ask("GET", "config/shop/later").status == 200)
+    eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
+    assert "a region runs a release before 0.4" in us.door.log()
+    for words in ["failover", "us"], ["recover"], ["failover-mode", "manual"]:
+        assert "eu is below cluster version 32" in us.cli("region", *words, status=1)
+    assert us.ask("PUT", "roles/r", dict(permissions=[])).json["code"] == "level"
+
+    eu.do("PUT", "config/shop/host?environment=prod", dict(value="prod.db"))
+    upgrade(eu)
+    eventually(lambda: us.get("cluster")["migrated"])
+    assert sources(eu) == sources(us) == OWN

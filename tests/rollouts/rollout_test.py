@@ -769,13 +769,6 @@ class ReportersTest(Base):
         self.assertEqual(self.start(reporters=["app-*"], **plan)["clients"]["polling"], 1)
 
 
-class LevelTest(Base):
-    args = ("--hold-level", "8")
-
-    def test_reporters_need_all_members(self):
-        self.start(reporters=["ann"], code="level")
-
-
 class RoomTest(Base):
     args = ("--rollouts-keep", "2", "--rollout-step-ms", "200", "--watch-queue-bytes", "65536")
 

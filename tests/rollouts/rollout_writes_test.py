@@ -122,9 +122,8 @@ def test_a_shared_rule_is_free_once_its_rollout_is_overwritten(method, path, bod
 
 
 @confman_only
-@pytest.mark.parametrize("old_cluster", [[], ["--hold-level", "9"]])
-def test_an_overwritten_rollout_is_undone_and_frees_its_draft(old_cluster):
-    with Node(args=["--rollout-step-ms", "60000", *old_cluster]) as node:
+def test_an_overwritten_rollout_is_undone_and_frees_its_draft():
+    with Node(args=["--rollout-step-ms", "60000"]) as node:
         def call(*request, refusal=None):
             status, answer, _ = ask(node.endpoint, *request)
             assert (answer["code"] if status >= 400 else None) == refusal, answer
@@ -153,13 +152,8 @@ def test_an_overwritten_rollout_is_undone_and_frees_its_draft(old_cluster):
 
         # Recording the end of the first rollout must not affect the draft's second one.
         call("PUT", draft, proposal)
-        if old_cluster:     # Its leader might not tell the two rollouts apart.
-            call("POST", "/v1/rollouts", {"draft": number}, refusal="draft_state")
-            call("POST", first + ":abort", {})
-            second = start()
-        else:
-            second = start()
-            call("POST", first + ":abort", {})
+        second = start()
+        call("POST", first + ":abort", {})
         assert call("GET", draft)["state"] == "rolling"
         overwrite(3)
         call("DELETE", draft)

@@ -189,15 +189,12 @@ class AzureTest(CloudCase):
         self.assertIn("KeyNotFound", attempt("snapshot", "verify", before, *self.key).stderr)
 
     @pytest.mark.check
-    def test_migration_needs_the_cluster_version_and_goes_both_ways(self):
+    def test_migration_goes_both_ways(self):
         file = ("--seal-key-file", private_file(self.new_folder(), "key", os.urandom(32).hex()))
         self.node.stop()
-        self.node = self.enterContext(Node(args=[*file, *self.key, "--hold-level", "31"]))
+        self.node = self.enterContext(Node(args=[*file, *self.key]))
         self.write()
-        self.assertIn("cluster version", cli(self.node, "seal", "migrate", "kms", status=1))
-        self.restart(*file, *self.key)
-        wait_until(lambda: not self.node.cli.run("seal", "migrate", "kms").returncode, SECONDS,
-                   "the cluster version allows it")
+        cli(self.node, "seal", "migrate", "kms")
         self.restart(*file, waits_for="seal-azure-key")
         self.restart("--seal-aws-kms-key", ARN, waits_for="not wrapped by AWS KMS")
         self.opens_with("system", *file, *self.key)

@@ -251,19 +251,6 @@ class Xds(ServerTest):
                          "try: refused: no rule of mesh/callers/shop/pay, version 1, matches\n")
 
 
-@confman_only
-class MixedCluster(ServerTest):
-    args = ("--hold-level", "8")
-
-    def test_settings_that_older_members_would_not_obey(self):
-        path = "/v1/config/mesh/traffic/default/web?environment=mesh"
-        for value in (dict(tls="only"), dict(connection_ms=5000)):
-            status, answer = Api(self.node).ask("PUT", path, dict(value=value))
-            self.assertEqual(status, 422)
-            self.assertIn("needs level 9", json.dumps(answer))
-        Api(self.node).must("PUT", path, dict(value=dict(zones="only")))
-
-
 def new_request(curve=ec.SECP256R1):
     key = ec.generate_private_key(curve())
     wish = x509.SubjectAlternativeName([x509.DNSName("wished.svc")])

@@ -430,21 +430,6 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.assertEqual([a.status for a in answers], [200] * 3, answers)
         self.assertEqual(self.services(), {"put", "edited"})
 
-    def test_a_journal_without_credentials_is_merged_by_its_users_permissions(self) -> None:
-        self.start("--hold-level", "25")
-        self.set_role("shrinks", "confman/")
-        keys = dict(valid=self.key("valid"), role=self.key("role", "shrinks"))
-        self.cut_off_follower()
-        self.set_role("shrinks", "other/")
-        for name, key in keys.items():
-            self.provisional(register(self.follower, key, name))
-        self.follower.kill()
-        with open(self.follower.data + "/provisional", "rb") as journal:
-            self.assertNotIn(keys["valid"].split("_")[2].encode(), journal.read())
-        self.follower.start()
-        self.merge()
-        self.assertEqual(self.services(), {"valid"})
-
     def test_a_slow_follower_catches_up_before_it_refuses(self) -> None:
         self.start()
         renewals: dict[str, Write] = {
@@ -526,19 +511,3 @@ class ProvisionalQuota(unittest.TestCase):
         self.ok(alone.rest.ask("POST", "deregister", dict(instance_id=unmerged)))
         other.start().wait_ready()
         wait_until(lambda: count(other, "m") == 8, SECONDS, "the writes are merged")
-
-    def test_refused_merges_stay_out_of_the_log_at_an_old_cluster_version(self):
-        cluster = self.enterContext(Cluster(3, proxied=True, args=("--hold-level", "9")))
-        wait_until(cluster.level_is_raised, SECONDS, "the cluster version is 9")
-        leader, (alone, other) = cluster.leader(), cluster.followers()
-        cluster.separate([alone.number], [leader.number, other.number])
-        self.set_quota(leader, SERVICES + "m/", max_bytes=1)
-        for port in range(1, 51):
-            self.ok(enlist(alone, "m", port))
-        self.ok(enlist(alone, "z", 1))
-        before = leader.status(SECONDS).raftIndex
-        cluster.proxy.tell("heal")
-        wait_until(lambda: count(leader, "z"), SECONDS, "the last registration is merged")
-        self.assertLess(leader.status(SECONDS).raftIndex - before, 50)
-        self.ok(leader.rest.ask("DELETE", "quotas/prefix/" + SERVICES + "m/"))
-        wait_until(lambda: count(leader, "m") == 50, SECONDS, "the others are merged")

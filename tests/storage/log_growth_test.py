@@ -101,10 +101,6 @@ class LogGrowth(unittest.TestCase):
                            check=True, timeout=SECONDS)
             node.await_sizes(8, 64)
 
-    def test_a_server_that_may_be_downgraded_has_the_full_size(self):
-        with NewNode(args=["--hold-level", "13"]) as node:
-            node.await_sizes(64, 64)
-
     def node_on_small_disk(self, size):
         disk = tempfile.mkdtemp()
         self.addCleanup(os.rmdir, disk)
@@ -156,7 +152,8 @@ class LogGrowth(unittest.TestCase):
     @isolated
     def test_deletes_continue_while_the_old_log_can_be_freed(self):
         node, disk = self.node_on_small_disk("600m")
-        node.args += ["--hold-level", "13"]  # for segments of the full size
+        # A founder of a cluster has segments of the full size.
+        node.args += ["--name", "a", "--initial-cluster", "a=127.0.0.1:%d" % free_port()]
         missing = dict(key=b64("x" * MIB))
         with node:
             node.await_sizes(64, 64)

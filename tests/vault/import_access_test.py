@@ -6,7 +6,10 @@ import subprocess
 import unittest
 from urllib.parse import unquote
 
+import pytest
+
 from lib.node import confman_bin, wait_until
+from lib.release import RELEASES
 from lib.sink_targets import Web
 from lib.vault_servers import Confman
 
@@ -200,8 +203,10 @@ class ImportAccessTest(ImportCase):
 
 
 class AppRoleCaseTest(unittest.TestCase):
+    @pytest.mark.soak
     def test_names_ignore_case_and_existing_twins_stay_apart(self):
-        root = Confman(args=["--hold-level", "31"])
+        with RELEASES["0.2"].running():
+            root = Confman()
         self.addCleanup(root.close)
 
         def role_id(name):
@@ -209,7 +214,6 @@ class AppRoleCaseTest(unittest.TestCase):
         ids = {name: root.approle(name)["role_id"] for name in ("twin", "Twin", "Shop-Web")}
         self.assertEqual(root.status(ROLE + "shop-web"), 404)
         root.node.stop()
-        root.node.args[root.node.args.index("--hold-level") + 1] = "0"
         root.node.start()
         wait_until(lambda: root.status(ROLE + "shop-web") == 200, 30, "the version rises")
         root.login("approle/login", **root.approle("SHOP-WEB", token_policies="p"))

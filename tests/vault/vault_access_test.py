@@ -19,10 +19,13 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
+import pytest
+
 from lib import http2
 from lib.connections import frames_of
 from lib.issuer import Issuer
 from lib.node import confman_bin, confman_only, make_certificate, peak_memory_kib, wait_until
+from lib.release import RELEASES
 from lib.sink_targets import Web
 from lib.vault_servers import Client, Confman
 
@@ -558,18 +561,18 @@ class RefusalTest(unittest.TestCase):
 
 @confman_only
 class LevelTest(unittest.TestCase):
+    @pytest.mark.soak
     def test_the_level_rises_with_auth_enabled(self):
         """And what was stored in the formats of before stays good."""
-        root = Confman(args=["--hold-level", "4"])
+        with RELEASES["0.1"].running():
+            root = Confman()
         self.addCleanup(root.close)
         role = root.approle("root", secret_id_num_uses=2)
         child = root.login("approle/login", **role).login("token/create")
         bound = dict(associated_data=b64(b"a"))
         sealed = root.write("transit/encrypt/k", plaintext=b64(b"m"), **bound)["ciphertext"]
         policy = ("PUT", "sys/policy/p", dict(policy="#"))
-        self.assertEqual(root.ask(*policy)[0], 503)
         root.node.stop()
-        root.node.args[root.node.args.index("--hold-level") + 1] = "0"
         root.node.start()
         wait_until(lambda: root.ask(*policy)[0] == 204, 30, "the level rises")
         self.assertEqual([root.ask("PUT", "auth/approle/login", role)[0] for _ in range(2)],

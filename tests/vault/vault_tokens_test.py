@@ -25,6 +25,7 @@ from lib.issuer import Issuer
 from lib.mesh_kit import Api
 from lib.node import confman_only, free_port, wait_until
 from lib.oidc import ask, start
+from lib.release import RELEASES
 from lib.vault_servers import Client, Confman
 from lib.web import curl
 
@@ -362,18 +363,18 @@ class UpgradeTest(Case):
                          value=b64('{"disabled": false, "keys": []}'))
         return self.root.native("POST", f"service-accounts/{account}?action=key")["key"]
 
+    @pytest.mark.soak
     def test_tokens_from_before_version_10(self):
-        self.start(args=["--hold-level", "9"])
+        with RELEASES["0.2"].running():
+            self.start()
         self.set_password("ann")
         key = self.key_of_old_account("ci")
         by_key = [self.using(key).login("token/create", ttl=YEARS)]
-        self.assert_valid(by_key, HOUR)
         child = by_key[0].login("token/create")
         by_password = self.family(self.using("").login("userpass/login/ann", password="pw"))
         orphan = self.root.login("token/create-orphan", ttl=YEARS)
         self.assertEqual(set(self.formats()), {2})
 
-        self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
         self.restart()
         # All have an origin but root's orphan and the two children, which end with their parents.
         wait_until(lambda: self.formats().count(2) == 3, 60, "the tokens get their origins")
@@ -388,14 +389,15 @@ class UpgradeTest(Case):
         self.root.native("POST", "users/root?action=password", password="new")
         self.assert_valid([orphan])
 
+    @pytest.mark.soak
     def test_old_tokens_end_with_their_key(self):
         def rotate(account, **options):
             self.root.native("POST", f"service-accounts/{account}?action=rotate", **options)
 
-        self.start(args=["--hold-level", "9"])
+        with RELEASES["0.2"].running():
+            self.start()
         keys = {name: self.key_of_old_account(name) for name in ("ci", "leaked")}
         old = {name: [self.using(key).login("token/create")] for name, key in keys.items()}
-        self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
         self.restart()
         wait_until(lambda: 2 not in self.formats(), 60, "the tokens get their origins")
         new = [self.using(keys["ci"]).login("token/create")]

@@ -374,7 +374,7 @@ static void add_nodes(struct regions *out)
  * single key "NAME/". Registering works, because no instance is stored under that exact key. A
  * lookup is denied, because it needs permission on every key with the prefix.
  *
- * A prefix rule has no such single key. It gets WRITE_ONLY, which needs cluster version 32. */
+ * A prefix rule has no such single key. It gets WRITE_ONLY. */
 static void add_service_rule(struct regions *out, const struct acl_rule *r, bool reads_nodes)
 {
     struct consul_acl *a = out->acl;

@@ -78,7 +78,7 @@ struct bearer_token {
     int64_t max_ms;                      /* since 1970: no renewal goes beyond; 0: none */
     bool renewable;
 
-    bool extended;    /* stored with the members below, which takes level 8 */
+    bool extended;    /* stored with the members below; false in old tokens */
     bool chosen;      /* its rights are its policies, not the roles of its user */
     bool within_user; /* and those count only while its user has roles of their names */
     bool batch;
@@ -92,14 +92,14 @@ struct bearer_token {
     int64_t period_ms, explicit_max_ms;
     int64_t uses; /* left; 0: any number */
 
-    struct bearer_origin origin; /* if known, it needs extended and cluster version 10 */
+    struct bearer_origin origin; /* if known, it needs extended */
 
-    /* If not empty, these need extended and cluster version 11. */
+    /* If not empty, these need extended. */
     struct span unknown_names; /* its policies that must never refer to a role; comma-separated */
     struct span creators;      /* of an orphan: encoded tokens, each preceded by its size */
 
     /* The roles with a policy that its user has had since the token or one of its creators was
-     * issued; comma-separated. If not empty, it needs cluster version 17. */
+     * issued; comma-separated. */
     struct span user_roles;
 };
 /* A token that ends with the one that made it has that one's hash, in hexadecimal, in its path:

@@ -355,8 +355,8 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
                                    .place = catalog_get_store_key_parts_for_write(p->catalog, w,
                                                                                   &p->scratch),
                                    .author = o->author,
-                                   .credential = o->extended ? o->credential : SPAN_NONE,
-                                   .names_service = o->extended && w->service.len };
+                                   .credential = o->credential,
+                                   .names_service = w->service.len > 0 };
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);

@@ -64,10 +64,6 @@ struct provisional_origin {
      * proposal may still commit. `stamp` is the wall clock time in the proposal, by which the
      * committed write can be recognized as this one. It is 0 if there was no proposal. */
     int64_t stamp;
-    /* True to store two additional fields with the provisional write: `credential`, and whether the
-     * client's request included the service name. Older members cannot decode these fields, so set
-     * this only if the cluster version is at least MACHINE_LEVEL_CALLERS. */
-    bool extended;
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */

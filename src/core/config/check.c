@@ -602,7 +602,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
 {
     struct impact *m = &c->impact;
     if (c->guards || c->schemas) {
-        m->seen = c->callbacks->guards_11 ? c->resolving.seen : NULL;
+        m->seen = c->resolving.seen;
         impact_find_values_affected_by_txn(m, from, to);
     }
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
@@ -651,13 +651,13 @@ static void report_reach(struct validator *c)
  * if a rollout of its keys has just started, and doing so ends that rollout. */
 static bool must_detect_rollout_start(const struct validator *c, size_t n_compares)
 {
-    return c->callbacks->guards_11 && c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
+    return c->conflicts_with_rollouts && n_compares < KV_OPS_MAX;
 }
 
 static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
-    bool fenced = c->callbacks->guards_11 && (c->guards || c->schemas);
+    bool fenced = c->guards || c->schemas;
     bool links = prerequisite_acl_needs_fence(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_prefix_unchanged(c->kv, KEYS_SCHEMA);
@@ -787,7 +787,6 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
-    config_validate_flag_operations(c, put);
     if (c->consent->batch_step || c->consent->accepted ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))

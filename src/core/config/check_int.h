@@ -41,8 +41,6 @@ bool config_txn_writes_schemas(const struct kv_txn *txn);
  * NULL, the transaction's own, which is *written. */
 bool config_find_schema_after_txn(struct validator *c, struct span name,
                                   const struct kv_version **stored, const struct schema **written);
-/* Refuses a flag or shared rule that some members of the cluster could not evaluate. */
-void config_validate_flag_operations(struct validator *c, const struct kv_put *put);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
 /* These return false after an error about an unknown environment. */

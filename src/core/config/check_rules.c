@@ -134,12 +134,3 @@ void config_validate_guard_write(struct validator *c, struct span key, const str
     else if (put)
         check_guard_definition(c, put);
 }
-
-/* Members of release 0.3 could not evaluate the operations that were added since. */
-void config_validate_flag_operations(struct validator *c, const struct kv_put *put)
-{
-    const struct machine *m = c->callbacks->machine;
-    if (m && m->level < MACHINE_LEVEL_0_4 && flag_put_needs_release_0_4(put, c->scratch))
-        add_error(c, ERR_LEVEL,
-                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
-}

@@ -118,23 +118,10 @@ struct config_callbacks {
     /* Returns a hash that changes when the caller's identity, any config or the permissions change,
      * or 0 if it is unknown. It is the key under which a list's ETag is cached. */
     uint64_t (*list_state)(void *context);
-    const struct machine *machine; /* tells what comes from release 0.1 or 0.2; may be NULL */
+    const struct machine *machine; /* may be NULL */
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
-    /* NULL if the cluster version does not support rollouts yet. */
-    const struct rollout_index *rollouts;
-    bool reporters; /* true if the cluster version allows the field "reporters" in a rollout plan */
-    /* True from cluster version 11 on, which adds:
-     * - the guard fields "flags" and "refuse_raw";
-     * - changes of the kind "environment";
-     * - compares on the fence key, which detect concurrently added references
-     *   (guard/write_order.c). */
-    bool guards_11;
-    /* True if a draft's approval can store a digest of the values that the draft depends on. */
-    bool approval_digests;
-    /* True if the cluster version is below 9. Service mesh configs must then not use the settings
-     * "tls" and "connection_ms", which older members would ignore. */
-    bool mesh_before_9;
+    const struct rollout_index *rollouts; /* may be NULL */
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
     /* Authorizes a request against the current permissions of the named user instead of the caller.

@@ -232,9 +232,6 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
 
 /* ---- variants.c ---- */
 
-/* True if the put stores a flag or shared rule that release 0.3 cannot evaluate. */
-bool flag_put_needs_release_0_4(const struct kv_put *put, struct arena *arena);
-
 /* Approximate limit on the bytes of shared flag rules that are examined to validate one write.
  * Rules beyond the limit are not checked. If one of them selects a missing variant, the error
  * appears only when the flag is evaluated. */

@@ -53,7 +53,6 @@ enum err config_validate_service_mesh_config(const struct resolve_context *scope
     struct mesh_validator j = { scope->world, errors, arena, span_from(key, strlen(MESH_CONFIGS)),
                                 ERR_OK };
     struct mesh_config_parser r = { .arena = &scratch, .on_error = add_error, .context = &j };
-    r.before_9 = scope->world->mesh_before_9;
     if (!forced && scope->world->registered)
         r.registered = registered;
     arena_open(&scratch, arena->alloc);

@@ -478,7 +478,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
 
 bool prerequisite_acl_needs_fence(const struct prerequisite_checker *c)
 {
-    return c && c->links_unreadable && c->callbacks->guards_11;
+    return c && c->links_unreadable;
 }
 
 size_t prerequisite_acl_compares(const struct prerequisite_checker *c, struct kv_compare *out,
@@ -486,8 +486,7 @@ size_t prerequisite_acl_compares(const struct prerequisite_checker *c, struct kv
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
-    if (!c || !c->levels || !c->callbacks->guards_11 ||
-        may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
+    if (!c || !c->levels || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
         out[0] = config_compare_no_puts(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);

@@ -411,18 +411,3 @@ bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put
                                      SPAN_ARG(missing));
     return true;
 }
-
-bool flag_put_needs_release_0_4(const struct kv_put *put, struct arena *arena)
-{
-    if (span_starts(put->key, keys_prefix(KEYS_FLAG))) {
-        struct fval targeting = field_of(put->value, "targeting", arena);
-        return rule_needs_release_0_4(&targeting);
-    }
-    if (!span_starts(put->key, keys_prefix(KEYS_FLAGSET)))
-        return false;
-    struct fval rules = field_of(put->value, "$evaluators", arena);
-    for (uint32_t i = 0; rules.type == FVAL_OBJECT && i < rules.n; i++)
-        if (rule_needs_release_0_4(&rules.members[i].value))
-            return true;
-    return false;
-}

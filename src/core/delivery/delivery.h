@@ -207,19 +207,12 @@ struct delivery_query {
     struct span environment; /* who reads it: also by inheritance */
     struct span text;        /* who would hear of that key, or of anything below that prefix */
     struct span client, after_client, after_instance;
-    /* True if the page includes users. Members below cluster version 11 reject such a query. */
+    /* True if the page includes users. */
     bool with_users;
-    /* True if items report old_secret, which members below cluster version 13 cannot read. It is
-     * not encoded: the member that writes the page sets it. */
-    bool with_secrets;
-    /* True if the page may have the state DELIVERY_NEEDS_RESTART; otherwise such a client is
-     * behind. Members below cluster version 32 reject such a query. */
-    bool with_restarts;
     bool with_waves;     /* True if entries have `waves`, which needs FEATURE_0_5. */
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
-    /* If not empty, only subscriptions to keys that this user may read are listed and counted.
-     * Members below cluster version 21 reject such a query. */
+    /* If not empty, only subscriptions to keys that this user may read are listed and counted. */
     struct span reader;
     /* True if the reader may read any of the keys that `part` selects. Neither field is encoded:
      * the member that writes the page sets them. Without the callback, a reader sees nothing. */

@@ -81,19 +81,16 @@ static size_t ask_text(struct drive *d, uint8_t kind, const char *environment, c
                                            .text = span_text(text) });
 }
 
-TEST(delivery_restart_is_behind_for_older_members)
+TEST(delivery_reports_a_needed_restart)
 {
     struct drive d;
     drive_open(&d, 10, 1000);
     struct one a = come(&d, "app", "1", "web/", 5);
     delivery_acknowledge(d.t, a.sub, 7, SPAN_NONE, 20);
     delivery_needs_restart(d.t, a.sub, 9, SPAN("web/port"));
-    EXPECT(ask(&d, (struct delivery_query){ .with_restarts = true }) == 1);
+    EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1);
     const struct delivery_item *i = &d.page.entries[0].items[0];
     EXPECT(d.page.counts[DELIVERY_NEEDS_RESTART] == 1 && i->restart && i->failed == 9);
-    EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1 && d.page.counts[DELIVERY_BEHIND] == 1);
-    i = &d.page.entries[0].items[0];
-    EXPECT(i->revision == 7 && !i->restart && !i->failed && !i->error.len);
     delivery_acknowledge(d.t, a.sub, 7, SPAN("it has crashed"), 30);
     EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1 && d.page.counts[DELIVERY_FAILED] == 1);
     go(&d, &a, 70);

@@ -9,7 +9,7 @@ enum {
     QUERY_FORMAT = 1,
     PAGE_FORMAT = 2,
     PAGE_FORMAT_USERS = 3,
-    PAGE_RESTARTS = 4,
+    PAGE_RESTARTS = 4, /* always set */
     PAGE_WAVES = 8
 };
 
@@ -21,7 +21,7 @@ enum query_flag {
     HAS_AFTER = 16,
     IS_SUMMARY = 32,
     WITH_USERS = 64,
-    WITH_RESTARTS = 128,
+    WITH_RESTARTS = 128, /* always set */
     WITH_WAVES = 256,
     QUERY_FLAGS = 511
 };
@@ -57,8 +57,7 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     int flags = (q->has_environment ? HAS_ENVIRONMENT : 0) | (q->has_text ? HAS_TEXT : 0) |
                 (q->has_client ? HAS_CLIENT : 0) | (q->has_state ? HAS_STATE : 0) |
                 (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0) |
-                (q->with_users ? WITH_USERS : 0) | (q->with_restarts ? WITH_RESTARTS : 0) |
-                (q->with_waves ? WITH_WAVES : 0);
+                (q->with_users ? WITH_USERS : 0) | WITH_RESTARTS | (q->with_waves ? WITH_WAVES : 0);
     buf_u8(out, QUERY_FORMAT);
     buf_varint(out, (uint64_t)flags);
     buf_u8(out, q->kind);
@@ -85,7 +84,6 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
                                     .has_state = flags & HAS_STATE,
                                     .has_after = flags & HAS_AFTER,
                                     .with_users = flags & WITH_USERS,
-                                    .with_restarts = flags & WITH_RESTARTS,
                                     .with_waves = flags & WITH_WAVES,
                                     .summary = flags & IS_SUMMARY };
     out->kind = (uint8_t)take_number(&r, DELIVERY_KINDS - 1);
@@ -149,13 +147,12 @@ static bool hears(const struct delivery_sub *sub, const struct delivery_query *q
     return overlaps(sub, q) && (!q->reader.len || is_visible(sub, q));
 }
 
-static enum delivery_state state_of(const struct delivery_client *c, const struct delivery_sub *s,
-                                    const struct delivery_query *q)
+static enum delivery_state state_of(const struct delivery_client *c, const struct delivery_sub *s)
 {
     if (!c->owner)
         return DELIVERY_GONE;
     if (s->restart)
-        return q->with_restarts ? DELIVERY_NEEDS_RESTART : DELIVERY_BEHIND;
+        return DELIVERY_NEEDS_RESTART;
     if (s->memory.size)
         return DELIVERY_FAILED;
     if (!s->revision)
@@ -179,7 +176,7 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
         if (!hears(s, q))
             continue;
-        enum delivery_state state = state_of(c, s, q);
+        enum delivery_state state = state_of(c, s);
         if (!any || weight[state] > weight[*out])
             *out = state;
         any = true;
@@ -190,22 +187,21 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
 /* ---- writing ---- */
 
 static void write_item(const struct delivery_client *c, const struct delivery_sub *s,
-                       const struct delivery_query *q, struct buf *out)
+                       struct buf *out)
 {
     const struct delivery_scope *scope = s->reads ? s->reads : s->scope;
     buf_u8(out, (uint8_t)scope->kind);
-    buf_u8(out, (uint8_t)state_of(c, s, q));
-    bool old_secret = q->with_secrets && delivery_runs_old_secret(s);
-    bool reports = !s->restart || q->with_restarts;
+    buf_u8(out, (uint8_t)state_of(c, s));
+    bool old_secret = delivery_runs_old_secret(s);
     buf_u8(out, (uint8_t)((scope->own ? ITEM_OWN : 0) | (old_secret ? ITEM_OLD_SECRET : 0) |
-                          (s->restart && reports ? ITEM_RESTART : 0)));
+                          (s->restart ? ITEM_RESTART : 0)));
     buf_sized(out, scope->environment);
     buf_sized(out, scope->text);
     buf_varint(out, (uint64_t)due_of(s));
     buf_varint(out, (uint64_t)s->revision);
     buf_varint(out, (uint64_t)s->revision_ms);
-    buf_varint(out, reports ? (uint64_t)s->failed : 0);
-    buf_sized(out, span_of(s->memory.data, reports ? s->memory.size : 0));
+    buf_varint(out, (uint64_t)s->failed);
+    buf_sized(out, span_of(s->memory.data, s->memory.size));
 }
 
 static void write_entry(const struct delivery_client *c, const struct delivery_query *q,
@@ -226,7 +222,7 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     buf_varint(out, n);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
         if (hears(s, q))
-            write_item(c, s, q, out);
+            write_item(c, s, out);
 }
 
 struct walk {
@@ -244,7 +240,7 @@ static uint64_t mark_of(const struct delivery_client *c, const struct delivery_q
     mark = hash_bytes(c->instance, hash_bytes(c->client, mark ^ (uint64_t)c->since_ms));
     mark = hash_bytes(c->labels, mark ^ (c->owner != NULL));
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
-        const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s, q) };
+        const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s) };
         if (!hears(s, q))
             continue;
         mark = hash_bytes(span_of(numbers, sizeof(numbers)), mark);
@@ -300,12 +296,12 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 {
     struct walk w = { .q = q, .out = out, .start = out->len };
     CHECK(q->limit > 0 && q->limit <= DELIVERY_PAGE_MAX);
-    buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) |
-                    (q->with_restarts ? PAGE_RESTARTS : 0) | (q->with_waves ? PAGE_WAVES : 0));
+    buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) | PAGE_RESTARTS |
+                    (q->with_waves ? PAGE_WAVES : 0));
     tree_walk(&t->clients, visit, &w);
     buf_u8(out, 0);
     buf_u8(out, w.more);
-    for (int i = 0; i < (q->with_restarts ? DELIVERY_STATES : DELIVERY_NEEDS_RESTART); i++)
+    for (int i = 0; i < DELIVERY_STATES; i++)
         buf_varint(out, w.counts[i]);
     if (q->summary)
         buf_varint(out, w.mark ? w.mark : 1);
@@ -353,7 +349,6 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
 {
     struct reader r = { bytes, false };
     uint64_t format = take_number(&r, 127);
-    int states = format & PAGE_RESTARTS ? DELIVERY_STATES : DELIVERY_NEEDS_RESTART;
     bool with_waves = format & PAGE_WAVES;
     format &= ~(uint64_t)(PAGE_RESTARTS | PAGE_WAVES);
     *out = (struct delivery_page){ .n = 0 };
@@ -366,7 +361,7 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
         read_entry(&r, format == PAGE_FORMAT_USERS, with_waves, arena, &out->entries[out->n++]);
     }
     out->more = take_number(&r, 1);
-    for (int i = 0; i < states; i++)
+    for (int i = 0; i < DELIVERY_STATES; i++)
         out->counts[i] = (int64_t)take_number(&r, INT32_MAX);
     if (r.rest.len) {
         out->mark = take_number(&r, UINT64_MAX);

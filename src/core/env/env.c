@@ -57,7 +57,8 @@ struct environment_record environment_parse_record(struct span text, struct aren
     }
     return (struct environment_record){
         .parent = environment_name_is_valid(parent) ? arena_copy(arena, parent) : SPAN_NONE,
-        .spring_reads_default = jdoc_get_bool(fields, "spring_reads_default")
+        .spring_reads_default = jdoc_get_bool(fields, "spring_reads_default"),
+        .spring_old_precedence = jdoc_get_bool(fields, "spring_old_precedence")
     };
 }
 
@@ -68,11 +69,12 @@ struct span environment_parse_parent(struct span record, struct arena *arena)
 
 struct span environment_encode_record(struct environment_record r, struct arena *arena)
 {
-    struct span parent =
-        r.parent.len ? ARENA_JOIN(arena, SPAN("\"parent\":\""), r.parent, SPAN("\"")) : SPAN_NONE;
-    struct span spring = r.spring_reads_default ? SPAN("\"spring_reads_default\":true") : SPAN_NONE;
-    return ARENA_JOIN(arena, SPAN("{"), parent, span_text(parent.len && spring.len ? "," : ""),
-                      spring, SPAN("}"));
+    struct span fields = ARENA_JOIN(
+        arena,
+        r.parent.len ? ARENA_JOIN(arena, SPAN(",\"parent\":\""), r.parent, SPAN("\"")) : SPAN(""),
+        span_text(r.spring_reads_default ? ",\"spring_reads_default\":true" : ""),
+        span_text(r.spring_old_precedence ? ",\"spring_old_precedence\":true" : ""));
+    return ARENA_JOIN(arena, SPAN("{"), span_from(fields, fields.len > 0), SPAN("}"));
 }
 
 const char *environment_update_field(const struct jdoc *v, struct environment_record *record)
@@ -84,12 +86,15 @@ const char *environment_update_field(const struct jdoc *v, struct environment_re
         record->parent = clears ? SPAN_NONE : v->text;
         return NULL;
     }
-    if (!span_is(v->name, "spring_reads_default"))
-        return "unknown field; known are parent and spring_reads_default";
-    record->spring_reads_default = v->type == JDOC_BOOL && v->truth;
+    bool *flag = span_is(v->name, "spring_reads_default")    ? &record->spring_reads_default
+                 : span_is(v->name, "spring_old_precedence") ? &record->spring_old_precedence
+                                                             : NULL;
+    if (!flag)
+        return "unknown field; known are parent, spring_reads_default and spring_old_precedence";
+    *flag = v->type == JDOC_BOOL && v->truth;
     return v->type == JDOC_NULL || v->type == JDOC_BOOL
                ? NULL
-               : "spring_reads_default must be true or false";
+               : "the settings for Spring must be true or false";
 }
 
 const char *environment_update_record(const struct jdoc *fields, struct environment_record *record)

@@ -29,6 +29,9 @@ struct environment_record {
     /* Spring's clients also get the configs of "default", as they do for a profile that is no
      * environment. An upgrade sets it where it creates the record. */
     bool spring_reads_default;
+    /* Spring's clients get one source for each profile, and the last profile wins. An upgrade sets
+     * it for the environments of releases 0.1 and 0.2. */
+    bool spring_old_precedence;
 };
 /* A malformed record counts as an empty one. */
 struct environment_record environment_parse_record(struct span text, struct arena *arena);

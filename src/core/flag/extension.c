@@ -193,17 +193,3 @@ LAZY(matches)
     r->steps = stopped ? -1 : PATTERN_STEPS_MAX - (int64_t)steps;
     return run_charge(r, 0);
 }
-
-bool rule_needs_release_0_4(const struct fval *v)
-{
-    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (rule_needs_release_0_4(&v->items[i]))
-            return true;
-    if (v->type != FVAL_OBJECT || v->n != 1 || span_is(v->members[0].name, "preserve"))
-        return false;
-    const struct fval *args = &v->members[0].value;
-    if (span_is(v->members[0].name, "version") && args->type == FVAL_LIST && args->n &&
-        span_is(fval_span(&args->items[0]), "strict"))
-        return true;
-    return operator_is_since_0_4(v->members[0].name) || rule_needs_release_0_4(args);
-}

@@ -114,8 +114,6 @@ enum err rule_validate(const struct fval *json, enum flag_bucketing bucketing, s
                        char *why) MUST_CHECK;
 
 bool operator_is_since_0_4(struct span name);
-/* True if the rule has an operation that release 0.3 cannot evaluate. It does not follow a $ref. */
-bool rule_needs_release_0_4(const struct fval *json);
 /* These parse a string as the operations "time" and "ipv4" do. */
 bool flag_rule_time_read(struct span text, int64_t *ms);
 bool flag_rule_ipv4_read(struct span text, int64_t *out);

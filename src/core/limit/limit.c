@@ -471,9 +471,9 @@ static void take_token(struct entry *e, enum take_mode mode)
 }
 
 /* Adds the limit to those of the current request, unless it has the current stamp. */
-static void look(struct limit_table *t, struct entry *e, bool with_legacy)
+static void look(struct limit_table *t, struct entry *e)
 {
-    if (!e || e->stamp == t->stamp || !e->public.rule.rate || (e->legacy && !with_legacy))
+    if (!e || e->stamp == t->stamp || !e->public.rule.rate)
         return;
     e->stamp = t->stamp;
     VEC_PUSH(&t->looked, t->alloc, e);
@@ -485,7 +485,7 @@ static void look_below(struct limit_table *t, struct span prefix)
     const struct entries *v = &t->of[LIMIT_PREFIX];
     for (size_t i = upto(v, prefix); i < v->n && span_starts(v->items[i]->public.rule.name, prefix);
          i++)
-        look(t, v->items[i], false);
+        look(t, v->items[i]);
 }
 
 static int64_t take(struct limit_table *t, const struct span *users, size_t n_users,
@@ -494,10 +494,10 @@ static int64_t take(struct limit_table *t, const struct span *users, size_t n_us
     int64_t wait = 0;
     t->looked.n = 0;
     for (size_t i = 0; i < n_users; i++)
-        look(t, find(&t->of[LIMIT_USER], users[i]), mode != TAKE_LOGIN);
+        look(t, find(&t->of[LIMIT_USER], users[i]));
     for (size_t i = 0; i < n; i++)
         for (struct entry *e = NULL; (e = next_cover(t, keys[i], e)) != NULL;)
-            look(t, e, mode != TAKE_LOGIN);
+            look(t, e);
     for (size_t i = 0; mode == TAKE_TREES && i < n; i++)
         look_below(t, keys[i]);
     for (size_t i = 0; i < t->looked.n; i++) {

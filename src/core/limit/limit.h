@@ -64,8 +64,8 @@ enum err limit_check(const struct limit_rule *r) MUST_CHECK;
 enum err limit_set(struct limit_table *t, const struct limit_rule *r, bool *fresh) MUST_CHECK;
 /* ERR_LIMIT_NOT_FOUND. */
 enum err limit_delete(struct limit_table *t, uint8_t kind, struct span name) MUST_CHECK;
-/* Marks every limit as set under release 0.1 or 0.2, until it is set again. Such a limit keeps its
- * scope: it counts neither logins nor reads of a shorter prefix. */
+/* Marks every limit as set under release 0.1 or 0.2, until it is set again. The mark has no effect,
+ * but is part of the replicated state, which must be the same as at members of release 0.4. */
 void limit_mark_legacy(struct limit_table *t);
 /* Returns NULL if there is none. */
 const struct limit *limit_find(const struct limit_table *t, uint8_t kind, struct span name);

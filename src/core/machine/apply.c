@@ -486,21 +486,21 @@ static enum err apply_limit_delete(struct apply *a)
     return limit_delete(a->machine->limit, a->request->limit.kind, a->request->limit.name);
 }
 
-/* Of two that leaders have proposed, one after the other, the higher counts. */
 void machine_level_begins(struct machine *m)
 {
     if (m->level >= MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(m->kv))
         kv_enable_history_retention(m->kv);
     if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_tracking_creation_time_and_author(m->kv))
         kv_track_creation_info(m->kv);
-    /* A region can receive projects while it still has members that do not know them. */
+    /* A region can have received projects while its members did not know them. */
     if (m->level >= MACHINE_LEVEL_0_4)
         auth_set_source(m->auth, project_derive, m->kv);
     if (m->level >= MACHINE_LEVEL_0_5)
         auth_narrow_schemas(m->auth);
 }
 
-/* A new cluster starts at MACHINE_LEVEL_FIRST, which no release has stayed at. */
+/* Every log begins at MACHINE_LEVEL_FIRST. A cluster of any release up to 0.4 stayed there until
+ * all its founders had started, so that version does not tell which release wrote the data. */
 static bool is_at_legacy_level(const struct machine *m)
 {
     return MACHINE_LEVEL_FIRST < m->level && m->level <= MACHINE_LEVEL_0_2;
@@ -508,18 +508,34 @@ static bool is_at_legacy_level(const struct machine *m)
 
 bool machine_is_legacy(const struct machine *m, int64_t revision)
 {
-    return revision > 0 && (is_at_legacy_level(m) || revision <= m->legacy_revision);
+    return revision > 0 && revision <= m->legacy_revision;
+}
+
+static unsigned level_of(enum machine_feature feature)
+{
+    return feature == FEATURE_0_4 ? MACHINE_LEVEL_0_4 : MACHINE_LEVEL_0_5;
+}
+
+bool machine_began_with(const struct machine *m, enum machine_feature feature)
+{
+    return m->first_level >= level_of(feature);
 }
 
 bool machine_supports(const struct machine *m, enum machine_feature feature)
 {
-    if (m->level < MACHINE_LEVEL_0_5)
+    if (m->level < level_of(feature))
         return false;
-    bool has_only_new_data = m->first_level >= MACHINE_LEVEL_0_5 && !m->has_joined;
-    return feature == FEATURE_0_5 || has_only_new_data ||
+    bool has_only_new_data = machine_began_with(m, FEATURE_0_5) && !m->has_joined;
+    return feature != FEATURE_MIGRATED || has_only_new_data ||
            kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
 }
 
+bool machine_is_new(const struct machine *m)
+{
+    return m->level == MACHINE_LEVEL_FIRST && (m->was_imported || kv_revision(m->kv) <= 1);
+}
+
+/* Of two that leaders have proposed, one after the other, the higher counts. */
 static enum err apply_level(struct apply *a)
 {
     struct machine *m = a->machine;

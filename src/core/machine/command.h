@@ -9,7 +9,7 @@
  * Between the two may stand COMMAND_RESERVE and a byte: the class, plus 4 if it passes quotas.
  * COMMAND_FENCED directly before the number means that a struct request_fence follows the body. */
 #pragma once
-#include "core/machine/machine.h"
+#include "core/machine/levels.h"
 
 enum {
     COMMAND_PROVEN = 16,                /* of the numbers in command.def, but no command */

@@ -116,7 +116,6 @@ TEST(machine_journals_each_change_of_a_goal)
                               .n_permissions = 1,
                               .exact = true };
     struct request update = { .type = REQUEST_AUTH_UPDATE, .goal = &goal };
-    EXPECT(request_since(&update) == MACHINE_LEVEL_AUTH_UPDATE);
     EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
     EXPECT(apply(&t, update) == ERR_ROLE_NOT_FOUND && auth_size_bytes(t.m.auth) == 0);
     goal.n_roles = 1;
@@ -142,7 +141,6 @@ TEST(machine_applies_a_transaction_and_its_goal_together)
     struct request txn = { .type = REQUEST_TXN,
                            .goal = &goal,
                            .txn = { &compare, &put, NULL, 1, 1, 0, NULL } };
-    EXPECT(request_since(&txn) == MACHINE_LEVEL_AUTH_UPDATE);
     EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
     EXPECT(apply(&t, txn) == ERR_ROLE_NOT_FOUND && !kv_get(t.m.kv, SPAN("k"), 0));
     goal.n_roles = 0;

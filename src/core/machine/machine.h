@@ -35,95 +35,9 @@
 #ifndef MACHINE_LEVEL
 #define MACHINE_LEVEL 33
 #endif
-enum {
-    MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
-    MACHINE_LEVEL_TOLD = 4,        /* checkpoints tell it from here on */
-    MACHINE_LEVEL_REVOKED = 4,     /* who may say which tokens were ended: root alone */
-    MACHINE_LEVEL_TRANSIT = 4,     /* another server may seal: older members would stay sealed */
-    MACHINE_LEVEL_KMS = 8,         /* a KMS may seal */
-    MACHINE_LEVEL_RECONFIGURE = 5, /* the leader itself judges changes of the membership */
-    MACHINE_LEVEL_VERBS = 4,       /* put, delete, propose and publish are rights of their own */
-    MACHINE_LEVEL_KEYS = 5,        /* a key of transit may say that it can be deleted */
-    MACHINE_LEVEL_ENDS = 5,        /* of a token it may be said that it ends later, not at once */
-    MACHINE_LEVEL_CHECKS = 7,      /* members share the checks of services, and know more kinds */
-    MACHINE_LEVEL_BIRTHS = 7,      /* a config keeps its creation time and author */
-    MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
-    MACHINE_LEVEL_KEEPS =
-        5, /* the history of configs outlives compactions: kv_enable_history_retention */
-    MACHINE_LEVEL_JOURNAL = 8,   /* what is changed besides keys leaves a line (core/journal) */
-    MACHINE_LEVEL_ROLLOUTS = 8,  /* values are served in waves (core/rollout) */
-    MACHINE_LEVEL_REPORTERS = 9, /* a rollout's plan may name the users whose clients count */
-    MACHINE_LEVEL_MESH_TLS = 9,  /* traffic configs may have tls and connection_ms */
-    MACHINE_LEVEL_BATCHES = 7,   /* a leader goes on with changes of any size (core/config) */
-    MACHINE_LEVEL_DIGITS = 8,    /* numbers in secrets may have more digits than 64 bits hold */
-
-    MACHINE_LEVEL_GUARDS = 11,       /* guards for flags and raw writes; the fence key */
-    MACHINE_LEVEL_PUT_PROPOSES = 11, /* the verbs put and delete allow writing drafts */
-    MACHINE_LEVEL_APPROVALS = 13,    /* an approval stores the digest of new dependencies */
-    MACHINE_LEVEL_NO_PASSWORD = 13,  /* a password for a user that cannot have one is refused */
-    MACHINE_LEVEL_ROSTER = 13,       /* rollouts track processes and count polling clients */
-    MACHINE_LEVEL_OLD_SECRET = 13,   /* pages of deliveries mark clients with an old secret */
-    MACHINE_LEVEL_OWNERS = 11,       /* sessions and pages of deliveries name their user */
-    MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
-    MACHINE_LEVEL_RECOVERY = 12,     /* see region_features.data_loss_recovery */
-    MACHINE_LEVEL_TOKEN_BOUNDS = 11, /* a Vault token records its creators and unknown names */
-    MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
-
-    MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
-    /* the region table can be upgraded: see regions_all_confirmed_version */
-    MACHINE_LEVEL_REGIONS = 12,
-
-    MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
-    MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
-    MACHINE_LEVEL_REVOCATIONS = 13, /* see region_features.revocations */
-    MACHINE_LEVEL_AUTH_UPDATE = 13, /* a request may carry a struct auth_goal */
-    MACHINE_LEVEL_VITALS = 13,      /* all members report their clocks */
-    MACHINE_LEVEL_DIGESTS = 15,     /* the REST version of a replicated key depends on its value */
-    MACHINE_LEVEL_CASCADE = 15,     /* see region_features.cascading_deletes */
-    MACHINE_LEVEL_VAULT_MERGE = 16, /* see region_features.vault_conflicts */
-    MACHINE_LEVEL_TOKEN_ROLES = 17, /* a Vault token records the roles that its user has had */
-    MACHINE_LEVEL_GUARDED_WAVES = 17, /* a rollout's plan lists its guarded environments */
-    MACHINE_LEVEL_REWINDS = 17,       /* see region_features.disk_rollback */
-    MACHINE_LEVEL_RAW_FENCE = 17,     /* a command may carry a struct request_fence */
-    MACHINE_LEVEL_FAILOVER = 18,      /* see region_features.failover */
-    MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
-    MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
-    MACHINE_LEVEL_ERAS =
-        20, /* transit key versions jump; see region_features.unique_key_versions */
-    MACHINE_LEVEL_CONFLICTS = 21, /* see region_features.erases_destroyed_secrets */
-    MACHINE_LEVEL_CLOCKS = 22,    /* see region_features.clock_correction */
-    MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
-    MACHINE_LEVEL_DENYLISTS = 22, /* see region_features.denylists */
-    MACHINE_LEVEL_RESTORES = 23,  /* see region_features.repeated_restores */
-    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_features.cancels_clock_correction */
-    MACHINE_LEVEL_ARCHIVES = 24,  /* see region_features.saves_deleted_transit_keys */
-    MACHINE_LEVEL_REJOINS = 25,   /* see region_features.rejoin_after_failover */
-    MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
-    MACHINE_LEVEL_AUTH_IF = 27,   /* a struct auth_goal may have preconditions */
-    MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
-    /* A retried Lock or Campaign call rewrites its key. */
-    MACHINE_LEVEL_LOCK_RETRY = 27,
-    MACHINE_LEVEL_HOME_TIES = 28, /* see region_features.breaks_home_ties */
-    /* See region_features.skips_past_deletions. */
-    MACHINE_LEVEL_PAST_DELETIONS = 28,
-    MACHINE_LEVEL_CANCELS = 28, /* see region_features.revokes_after_cancel */
-    MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
-    MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
-    MACHINE_LEVEL_HIDDEN = 29,  /* see region_features.saves_anti_entropy_losers */
-    /* See region_features.crdt_puts_await_copy. */
-    MACHINE_LEVEL_CRDT_COPIES = 29,
-    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_features.keeps_superseded_home_moves */
-    MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
-    /* A password change can require that the old password is still in effect. */
-    MACHINE_LEVEL_PASSWORD_IF = 31,
-    /* The journal records the deletions of users that arrive from other regions. */
-    MACHINE_LEVEL_REMOTE_USER_DELETES = 31,
-
-    MACHINE_LEVEL_0_2 = 9,  /* the cluster version of release 0.2 */
-    MACHINE_LEVEL_0_4 = 32, /* every command, rule and format that came after release 0.3 */
-    MACHINE_LEVEL_0_5 = 33, /* the same after release 0.4; see machine_supports */
-};
-_Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
+/* The version of release 0.4. A lower one only replays old entries, and serves no client. */
+enum { MACHINE_LEVEL_FLOOR = 32 };
+_Static_assert(MACHINE_LEVEL_FLOOR <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
 /* A local key. It is written when a removed region deletes its copy of the shared keys, and again
  * as the rejoin copies each group. Before its revision, the history of shared keys has deletions
@@ -139,15 +53,15 @@ struct machine {
     struct journal *journal;
     struct usage_table *usage; /* when flags were last evaluated */
     /* When the cluster began to save those times, and when it was last restored from a backup. Both
-     * are 0 below MACHINE_LEVEL_0_4. */
+     * are 0 below the floor. */
     int64_t usage_since_ms, restored_ms;
     struct region_state *region; /* NULL until the first command of regions */
     struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
     /* The store's revision when the cluster version rose from that of release 0.1 or 0.2 straight
-     * to MACHINE_LEVEL_0_4 or above, or 0 if it never did. See machine_is_legacy. */
+     * to the floor or above, or 0 if it never did. See machine_is_legacy. */
     int64_t legacy_revision;
-    /* The version at which the cluster began. It is 0 if that was before MACHINE_LEVEL_0_4, and can
+    /* The version at which the cluster began. It is 0 if that was below the floor, and can
      * be 0 for a cluster that joined other regions at that version. */
     uint8_t first_level;
     bool has_joined;    /* it has joined other regions, whose shared data may be older */
@@ -166,13 +80,16 @@ struct machine {
     } loading; /* machine_load's own */
 };
 
-/* Returns true if a write at this revision was made under release 0.1 or 0.2. An object that was
- * created then keeps the rules of those releases where 0.3 changed them. A cluster that has run 0.3
- * has no such objects, because its users may rely on the rules of 0.3. */
+/* Returns true if a write at this revision was made under release 0.1 or 0.2, whose stored data
+ * can have another meaning. A cluster that has run 0.3 has no such writes, because its users may
+ * rely on the meaning that 0.3 gave them. */
 bool machine_is_legacy(const struct machine *m, int64_t revision);
 
-/* What a cluster gains during a rolling upgrade from release 0.4. */
+/* What a cluster gains as its version rises. */
 enum machine_feature {
+    /* The version has reached the floor. Without it, a member is not ready and proposes only the
+     * raise, so the code of a feature never has to ask. */
+    FEATURE_0_4,
     /* Every member knows the commands and records of release 0.5. Without it, a request that needs
      * one is refused with ERR_LEVEL. */
     FEATURE_0_5,
@@ -181,6 +98,10 @@ enum machine_feature {
     FEATURE_MIGRATED,
 };
 bool machine_supports(const struct machine *m, enum machine_feature feature);
+/* True if the cluster has had FEATURE_0_4 or FEATURE_0_5 from its start. */
+bool machine_began_with(const struct machine *m, enum machine_feature feature);
+/* True if the cluster has no version yet, and no data that an earlier release may have written. */
+bool machine_is_new(const struct machine *m);
 
 /* ---- requests: what any door can ask ---- */
 
@@ -272,9 +193,8 @@ struct auth_request {
     bool without_names;  /* USER_LIST, ROLE_LIST: the request only authorizes the caller */
     bool has_permission; /* ROLE_GRANT: else it is not given; ROLE_REVOKE has the range alone */
     struct auth_permission permission;
-    /* AUTHENTICATE: SHA-256 of the token that stands for user from now on, and the auth revision
-     * at which its password was checked, or from MACHINE_LEVEL_LOGINS on that password's
-     * auth_password_fingerprint. */
+    /* AUTHENTICATE: SHA-256 of the token that stands for user from now on, and its password's
+     * auth_password_fingerprint. Entries from before version 22 have the auth revision instead. */
     struct span token_hash;
     uint64_t checked_revision;
     /* USER_PASSWORD: the auth_password_fingerprint that the user must still have, or 0 for any. */
@@ -395,9 +315,6 @@ struct request request_for_auth_change(const struct auth_change *c);
 /* Whether it goes through the log: puts, deletes, transactions that have one of them, and so on. */
 bool request_writes(const struct request *r);
 
-/* The level that must be in force before its command may be written. */
-unsigned request_since(const struct request *r);
-
 /* As its command is called; NULL: it has none. */
 const char *request_name(enum request_type type);
 
@@ -431,8 +348,7 @@ enum err machine_check_region_allows(const struct machine *m, const struct reque
  * that version, and either it belongs to no federation or regions_all_confirmed_version
  * holds. */
 bool machine_regions_have_version(const struct machine *m);
-/* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
- * members of a region change the form of such a key's versions at once. */
+/* True if several regions may write the key. */
 bool machine_key_is_multi_writer(const struct machine *m, struct span key);
 
 /* Whether it is of the form that publishes a draft: guarded by the draft's record, it puts its

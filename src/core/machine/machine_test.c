@@ -571,7 +571,6 @@ TEST(machine_remembers_which_writes_precede_release_0_3)
 {
     EXPECT(legacy_writes((uint8_t[]){ 4, MACHINE_LEVEL }, 2) == 1);
     EXPECT(legacy_writes((uint8_t[]){ 9, MACHINE_LEVEL, MACHINE_LEVEL }, 3) == 1);
-    EXPECT(legacy_writes((uint8_t[]){ 9 }, 1) == 3);
     EXPECT(legacy_writes((uint8_t[]){ 9, 31, MACHINE_LEVEL }, 3) == 0);
     EXPECT(legacy_writes((uint8_t[]){ MACHINE_LEVEL }, 1) == 4); /* It began at release 0.4. */
 }
@@ -609,7 +608,7 @@ TEST(machine_compaction_keeps_history)
     EXPECT(compact(&b, 3, 0, 0) == ERR_OK && history(&b, config) == 1);
     EXPECT(put(&b, older, "0", 0) == ERR_OK && put(&b, older, "1", 0) == ERR_OK);
     struct request late = { .type = REQUEST_COMPACT, .compact = { .keep_versions = 1 } };
-    EXPECT(request_since(&late) == MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(b.m.kv));
+    EXPECT(!kv_is_retention_enabled(b.m.kv));
     EXPECT(raise_level(&b, MACHINE_LEVEL) == ERR_OK && kv_is_retention_enabled(b.m.kv));
     for (const char *value = "234"; *value; value++)
         EXPECT(put(&b, config, value, 0) == ERR_OK && put(&b, secret, value, 0) == ERR_OK);

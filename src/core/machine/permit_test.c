@@ -1,6 +1,6 @@
 /* Who may ask for what. The tests named hole_ are holes that etcd had once. */
 #include "base/test.h"
-#include "core/machine/machine.h"
+#include "core/machine/levels.h"
 
 struct bench {
     struct alloc heap;

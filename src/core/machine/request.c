@@ -71,30 +71,6 @@ static enum err check_downgrade(struct span version)
     return good ? ERR_DOWNGRADE_TARGET : ERR_DOWNGRADE_FORMAT;
 }
 
-unsigned request_since(const struct request *r)
-{
-    static const uint8_t levels[REQUEST_TYPE_COUNT] = {
-#define COMMAND(number, NAME, name, since, text) [REQUEST_##NAME] = since,
-#include "core/machine/command.def"
-#undef COMMAND
-    };
-    CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
-    if (r->fence)
-        return MACHINE_LEVEL_RAW_FENCE;
-    if (r->goal)
-        return r->goal->user_must_exist || r->goal->role_fingerprint ? MACHINE_LEVEL_AUTH_IF
-                                                                     : MACHINE_LEVEL_AUTH_UPDATE;
-    if (r->type == REQUEST_AUTHENTICATE && r->auth.token_ttl_ms)
-        return MACHINE_LEVEL_TOKEN_TTL;
-    if (r->type == REQUEST_USER_PASSWORD && r->auth.old_password)
-        return MACHINE_LEVEL_PASSWORD_IF;
-    if (r->reserve.class)
-        return MACHINE_LEVEL_RESERVE;
-    if (r->type == REQUEST_COMPACT && r->compact.keep_versions)
-        return levels[REQUEST_COMPACT_KEEP];
-    return levels[r->id ? REQUEST_REGION : r->type];
-}
-
 const char *request_name(enum request_type type)
 {
     static const char *const names[REQUEST_TYPE_COUNT] = {

@@ -63,9 +63,6 @@ struct mesh_config_parser {
      * given. */
     bool (*registered)(void *context, struct mesh_name name, struct span tag);
     void *context;
-    /* True if the cluster version is below 9, so that some members would ignore the settings "tls"
-     * and "connection_ms". */
-    bool before_9;
     struct {
         bool checked, registered;
     } subsets[MESH_SUBSETS_MAX]; /* caches the `registered` callback's result for each subset */

@@ -180,9 +180,6 @@ bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
                                MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker",
                                           "eject", "zones", "pick", "hash_header", "tls",
                                           "connection_ms"));
-    const struct jdoc *newer = jdoc_get(v, jdoc_get(v, "tls") ? "tls" : "connection_ms");
-    if (newer && r->before_9)
-        MESH_ERROR(r, newer, "needs level 9: upgrade all members first");
     out->protocol = mesh_parse_json_enum(r, jdoc_get(v, "protocol"),
                                          MESH_WORDS("http", "http2", "grpc", "tcp"));
     out->zones =

@@ -14,7 +14,6 @@
 #define PREPARED_TEMPLATE_TYPE "name_prefix_match"
 
 enum {
-    PREPARED_LEVEL = 14,         /* the cluster version from which queries can be written */
     PREPARED_QUERIES_MAX = 4096, /* maximum queries in one region */
     PREPARED_BYTES_MAX = 8192,   /* maximum size of a query's definition */
     PREPARED_NAME_MAX = 253,

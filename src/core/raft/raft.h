@@ -56,7 +56,7 @@ struct raft_entry {
  * until it is left, both have to agree), in both, or in none: a learner. RAFT_GOES: it is no
  * member any more when joint consensus is left. RAFT_INVITED: a learner that the leader gives a
  * vote as soon as it answers and has caught up, so a member that is never started costs nobody the
- * quorum; older releases do not know it (MACHINE_LEVEL_RECONFIGURE). */
+ * quorum. */
 enum { RAFT_VOTER = 1, RAFT_VOTER_BEFORE = 2, RAFT_GOES = 4, RAFT_INVITED = 8 };
 
 struct raft_member {

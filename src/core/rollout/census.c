@@ -16,8 +16,7 @@
 enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
 
 /* Encodes a client's error in the form "USER: ERROR", and returns the length of USER. The caller
- * sends that length along, so that the receiving member can split the text. Older releases show the
- * text unsplit. */
+ * sends that length along, so that the receiving member can split the text. */
 static size_t put_error(const struct rollout_client *c, struct buf *out)
 {
     uint8_t text[ERROR_MAX];

@@ -185,11 +185,10 @@ static bool fill_wave(struct step_context *x)
         return continue_rollout(x);
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
-    if (x->f->tracks)
-        rollout_start_tracking_processes(s, x->f, x->f->wall_ms, x->arena);
+    rollout_start_tracking_processes(s, x->f, x->f->wall_ms, x->arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
-    s->roster.populated = x->f->tracks && k.intact;
+    s->roster.populated = k.intact;
     s->skip = false;
     continue_rollout(x);
     return true;
@@ -221,7 +220,7 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
         return 0;
-    if (report->goal && report->selection && x->f->census->limits)
+    if (report->goal && report->selection)
         x->s->selection = *report->selection;
     return report->goal;
 }

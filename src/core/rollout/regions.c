@@ -155,8 +155,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
-        if (inputs->tracks)
-            rollout_start_tracking_processes(s, inputs, grown_ms, arena);
+        rollout_start_tracking_processes(s, inputs, grown_ms, arena);
         /* If clients have vanished since our last report, mark the list of tracked processes as
          * incomplete. The list was just built from the connected clients, so it lacks the vanished
          * ones. */
@@ -187,7 +186,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_json_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
-    rollout_write_json_field_if_true(&w, "survives_drain", inputs->survives_drain);
+    rollout_write_json_field_if_true(&w, "survives_drain", true);
     rollout_write_tracked_processes_json(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);

@@ -219,7 +219,6 @@ enum rollout_process_flag {
     ROLLOUT_WAS_HEALTHY = 2, /* The process, or one that it replaced, was registered and healthy. */
     ROLLOUT_WAS_CRITICAL = 4,     /* the process had critical health when it was last connected */
     ROLLOUT_WAS_DISCONNECTED = 8, /* the process is disconnected, and that was already counted */
-    /* The remaining flags are set only from cluster version MACHINE_LEVEL_0_4 on. */
     ROLLOUT_ON_TRIAL = 16,        /* the current wave gave it the new values (trial.c) */
     ROLLOUT_RESTART_ASKED = 32,   /* it must restart to apply the new values */
     ROLLOUT_LACKS_BOOT_ID = 64,   /* like the clients of 0.2, which cannot announce a shutdown */
@@ -540,8 +539,7 @@ enum rollout_client_flag {
     ROLLOUT_CRITICAL = 256, /* health became critical after the client got the new values */
     /* The member cannot determine the client's health. */
     ROLLOUT_HEALTH_UNKNOWN = 512,
-    /* The remaining flags are sent only from cluster version MACHINE_LEVEL_ROSTER on. They skip
-     * bits 16 to 23, which carry the length of the user name on the wire. */
+    /* The remaining flags skip bits 16 to 23, which carry the user name's length. */
     ROLLOUT_HAS_PROCESS = 1 << 10, /* the encoded client includes `process` and `gone_ms` */
     /* The client has a boot_id label, so `process` changes on restart. */
     ROLLOUT_HAS_BOOT_ID = 1 << 11,
@@ -558,8 +556,7 @@ enum rollout_client_flag {
     /* The client reads configs from none of the plan's environments, so waves do not count it. */
     ROLLOUT_UNGUARDED = 1 << 26,
     /* The rollout does not count this client, because its user is not in the plan's "reporters"
-     * list. Members send this flag only before the rollout starts, and only from cluster version
-     * MACHINE_LEVEL_WAVE_LIMITS on. */
+     * list. Members send this flag only before the rollout starts. */
     ROLLOUT_UNCOUNTED = 1 << 27,
     ROLLOUT_NEEDS_RESTART = 1 << 28, /* the client cannot apply the new values while it runs */
     ROLLOUT_HAS_LIFETIME = 1 << 29,  /* it is gone; sent only with FEATURE_0_5 */
@@ -600,9 +597,6 @@ struct rollout_census {
     /* If set, client groups are made only of these n_part clients, which are in the same order. */
     const struct sort_entry *part;
     size_t n_part;
-    /* True if the cluster version supports rollout_selection.limits, which keeps a small wave from
-     * reaching many clients that are not in the census. */
-    bool limits;
     /* Like `clients`, but also has the clients that the rollout does not count (ROLLOUT_UNCOUNTED).
      * Set by rollout_census_sort_and_dedup. */
     const struct rollout_client *all;
@@ -744,11 +738,7 @@ struct rollout_inputs {
     /* Reports of the other regions, if this is the home region. */
     const struct rollout_region_report *regions;
     size_t n_regions;
-    bool tracks;        /* the cluster version supports tracking individual client processes */
-    bool trials;        /* the cluster version supports struct rollout_trial */
     struct span region; /* this cluster's region */
-    /* True if draining this region would not stop it from writing its rollout reports. */
-    bool survives_drain;
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.

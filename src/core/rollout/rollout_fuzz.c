@@ -12,9 +12,7 @@ static void step(struct rollout *r, struct span clients, struct arena *arena)
     struct rollout_census census = { 0 };
     struct rollout_leader_state memory = { 0 };
     struct rollout_client_group_counts tallies[ROLLOUT_ALL_WAVES_MAX];
-    struct rollout_inputs facts = {
-        .census = &census, .now_ms = 1, .wall_ms = 1, .tracks = true, .trials = true
-    };
+    struct rollout_inputs facts = { .census = &census, .now_ms = 1, .wall_ms = 1 };
     struct rollout_state next;
     rollout_census_add_encoded_clients(&census, clients, arena);
     rollout_census_sort_and_dedup(&census, arena);

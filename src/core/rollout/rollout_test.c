@@ -148,7 +148,6 @@ TEST(rollout_a_count_can_exceed_the_room_for_picks)
 TEST(rollout_a_refill_finds_a_new_unit_below_the_bound)
 {
     setup("\"waves\":[{\"count\":1},{}]", 2);
-    facts.tracks = true;
     census.clients[0].flags = 0;
     step(1);
     census.clients[0].flags = ROLLOUT_IS_UNIT;
@@ -162,7 +161,6 @@ TEST(rollout_a_refill_finds_a_new_unit_below_the_bound)
 TEST(rollout_a_refill_obeys_the_limit_on_restarts)
 {
     setup("\"waves\":[{\"count\":8},{}]", 9);
-    facts.tracks = true;
     for (size_t i = 0; i < 8; i++)
         census.clients[i].flags = 0;
     step(1);
@@ -363,7 +361,6 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 static void setup_roster(const char *members, int units)
 {
     setup(members, units);
-    facts.tracks = facts.trials = true;
     step(1);
 }
 
@@ -464,7 +461,6 @@ TEST(rollout_a_wave_of_departed_pollers_grows_unless_they_read_the_values)
 TEST(rollout_an_empty_wave_without_bake_time_is_refilled_under_a_hook)
 {
     setup("\"waves\":[{\"count\":1},{}],\"bake_s\":0,\"gates\":[{\"hook\":\"h\"}]", 3);
-    facts.tracks = true;
     for (int i = 0; i < 30 && !(census.clients[1].flags & ROLLOUT_DELIVERED); i++) {
         if (r.state.n_waves)
             census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
@@ -481,7 +477,6 @@ TEST(rollout_an_empty_wave_without_bake_time_is_refilled_under_a_hook)
 static struct rollout_client *join_later(uint32_t flags)
 {
     setup("\"waves\":[{}],\"bake_s\":86400", 3);
-    facts.tracks = true;
     census.n--;
     step(1);
     census.clients[census.n++].flags |= flags;
@@ -649,7 +644,6 @@ static void setup_pairs(int hosts)
         census.clients[i].place = census.clients[i - 1].place;
         census.clients[i].process = 1000;
     }
-    facts.tracks = facts.trials = true;
     step(1);
 }
 
@@ -767,7 +761,6 @@ TEST(rollout_a_deployment_passes_in_every_wave)
         for (size_t moves = 0; moves < 2; moves++)
             for (size_t stride = 1; stride < 20; stride += 6) {
                 setup(DEFAULT_WAVES, 40);
-                facts.tracks = facts.trials = true;
                 for (size_t i = 1; i < 40; i += 2)
                     census.clients[i].flags = 0;
                 run_to_wave(wave);
@@ -785,7 +778,6 @@ TEST(rollout_a_deployment_passes_in_every_wave)
 TEST(rollout_successors_that_end_too_excuse_nothing)
 {
     setup("\"waves\":[{}],\"bake_s\":30", 12);
-    facts.tracks = facts.trials = true;
     for (size_t i = 4; i < 12; i++)
         census.clients[i].flags = 0;
     for (size_t first = 0; first < 8; first += 4) {
@@ -841,7 +833,6 @@ TEST(rollout_clients_without_a_boot_id_may_disconnect_up_to_a_tenth)
 TEST(rollout_a_repeated_job_without_a_boot_id_is_no_crash_loop)
 {
     setup("\"waves\":[{}],\"bake_s\":30", 3);
-    facts.tracks = facts.trials = true;
     census.n--;
     step(1);
     census.clients[census.n++].flags = ROLLOUT_IS_UNIT;
@@ -876,15 +867,4 @@ TEST(rollout_a_lost_canary_of_another_region_holds_unless_the_home_has_one)
         EXPECT(own.verdict == (at_home ? ROLLOUT_GOOD : ROLLOUT_HOLDS));
         EXPECT(says(own.why, "1 of 1 units ended soon"));
     }
-}
-
-TEST(rollout_no_trial_is_stored_during_an_upgrade)
-{
-    setup(HALF, 4);
-    facts.tracks = true;
-    step(1);
-    census.clients[0].flags = ROLLOUT_IS_UNIT | ROLLOUT_NEEDS_RESTART;
-    run_for(2);
-    EXPECT(!says(rollout_state_encode(&r.state, &arena), "trial"));
-    EXPECT(r.state.roster.n == 2 && !r.state.roster.items[0].flags);
 }

@@ -298,12 +298,11 @@ static void count_restart(struct update *u, struct rollout_process *p, uint32_t 
         p->streak <= ROLLOUT_CRASH_LOOP_RESTARTS && exit_restarts_bake(u, p, announced);
 }
 
-static void note_restart_request(const struct update *u, struct rollout_process *p,
-                                 const struct rollout_client *c)
+static void note_restart_request(struct rollout_process *p, const struct rollout_client *c)
 {
     if (c->flags & ROLLOUT_ACKED)
         p->flags &= ~(uint32_t)ROLLOUT_RESTART_ASKED;
-    else if (c->flags & ROLLOUT_NEEDS_RESTART && u->f->trials)
+    else if (c->flags & ROLLOUT_NEEDS_RESTART)
         p->flags |= ROLLOUT_RESTART_ASKED;
 }
 
@@ -314,10 +313,10 @@ static void on_connected(struct update *u, struct rollout_process *p,
     if (p->left_ms && !(c->flags & ROLLOUT_HAS_BOOT_ID))
         count_restart(u, p, p->id);
     p->left_ms = 0;
-    note_restart_request(u, p, c);
+    note_restart_request(p, c);
     p->flags &= ~(uint32_t)(ROLLOUT_WAS_DISCONNECTED | ROLLOUT_WAS_CRITICAL |
                             ROLLOUT_LACKS_BOOT_ID | ROLLOUT_ENDED_NORMALLY);
-    p->flags |= u->f->trials && !(c->flags & ROLLOUT_HAS_BOOT_ID) ? ROLLOUT_LACKS_BOOT_ID : 0U;
+    p->flags |= c->flags & ROLLOUT_HAS_BOOT_ID ? 0U : ROLLOUT_LACKS_BOOT_ID;
     p->flags |= c->flags & ROLLOUT_HEALTHY ? ROLLOUT_WAS_HEALTHY : 0U;
     p->flags |= c->flags & ROLLOUT_CRITICAL ? ROLLOUT_WAS_CRITICAL : 0U;
 }
@@ -332,7 +331,7 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
 {
     if (p->left_ms)
         return;
-    note_restart_request(u, p, c);
+    note_restart_request(p, c);
     if (note_exit(u, p, c)) {
         p->left_ms = u->f->wall_ms;
         p->flags &= ~(uint32_t)ROLLOUT_WAS_DISCONNECTED;
@@ -454,7 +453,7 @@ static void count_short_lived(struct update *u, int64_t elapsed_ms)
 {
     const struct rollout_census *census = u->f->census;
     const struct rollout_client *counted = NULL;
-    if (!u->f->trials || census->silent.len)
+    if (census->silent.len)
         return;
     for (size_t i = 0; i < census->n; i++) {
         const struct rollout_client *c = &census->clients[i];
@@ -533,9 +532,9 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
 
 /* Returns the flags of a process that the current wave has reached. A client that sends no
  * acknowledgements is not on trial, because it may be a job. */
-static uint32_t trial_flags(const struct update *u, const struct rollout_client *c)
+static uint32_t trial_flags(const struct rollout_client *c)
 {
-    if (!u->f->trials || c->flags & ROLLOUT_IS_SILENT)
+    if (c->flags & ROLLOUT_IS_SILENT)
         return 0;
     return ROLLOUT_ON_TRIAL | (c->flags & ROLLOUT_RESTARTS ? ROLLOUT_RESTART_ASKED : 0U);
 }
@@ -550,8 +549,8 @@ static void add_newest(struct update *u, int64_t grown_ms)
             rollout_find_tracked_process(u->roster, c))
             continue;
         bool ended = c->flags & ROLLOUT_LEFT && c->gone_ms < u->f->wall_ms - grown_ms;
-        if (is_tracked(u, c) || (ended && trial_flags(u, c)))
-            add(u, c, trial_flags(u, c));
+        if (is_tracked(u, c) || (ended && trial_flags(c)))
+            add(u, c, trial_flags(c));
     }
 }
 
@@ -564,7 +563,7 @@ void rollout_start_tracking_processes(struct rollout_state *s, const struct roll
                                       int64_t grown_ms, struct arena *arena)
 {
     struct update u = begin_update(s, inputs, arena);
-    if (inputs->trials && s->n_waves && u.roster->trial.wave != s->n_waves) {
+    if (s->n_waves && u.roster->trial.wave != s->n_waves) {
         rollout_trial_begin(s, grown_ms);
         for (size_t i = 0; i < u.roster->n; i++)
             u.items[i].flags &= ~(uint32_t)(ROLLOUT_ON_TRIAL | ROLLOUT_PASSED);

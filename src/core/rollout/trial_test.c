@@ -146,9 +146,7 @@ static enum rollout_phase run_for(int seconds)
         take_census();
         struct rollout_inputs inputs = { .census = &census,
                                          .now_ms = now_s * 1000,
-                                         .wall_ms = now_s * 1000,
-                                         .tracks = true,
-                                         .trials = true };
+                                         .wall_ms = now_s * 1000 };
         if (rollout_compute_next_state(&r, &memory, &inputs, &scratch, &next))
             CHECK(rollout_state_decode(arena_copy(&arena, rollout_state_encode(&next, &scratch)),
                                        &arena, &r.state));

@@ -219,7 +219,7 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     struct rollout_selection *x = &s->selection;
-    if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
+    if (w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c, arena);
     /* Clients whose hash is below s->bounds[wave] already have the new values. The wave's hash

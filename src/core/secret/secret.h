@@ -113,8 +113,8 @@ struct secret_key {
 struct secret_keys {
     struct secret_key *items; /* in the arena */
     size_t n;
-    bool deletable;       /* all together: of transit (MACHINE_LEVEL_KEYS) */
-    struct span settings; /* of a transit key, as JSON (from level 8); "": the defaults */
+    bool deletable;       /* all together: of transit */
+    struct span settings; /* of a transit key, as JSON; "": the defaults */
 };
 void secret_keys_write(const struct secret_keys *k, struct buf *out);
 enum err secret_keys_read(struct span bytes, struct arena *arena,

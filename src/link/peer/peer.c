@@ -198,27 +198,12 @@ void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
     store_u32(head + 8, crc32c(0, head, PEER_HEAD + len));
 }
 
-/* in has a head at least. */
 uint8_t peer_since(enum peer_type type)
 {
-    return peer_is_greeting(type)    ? 1 /* said in that one, by whoever knows it */
-           : type >= PEER_AUDIT_ASK  ? 33
-           : type >= PEER_USAGE_ASK  ? 32
-           : type > PEER_TURN_END    ? 25
-           : type >= PEER_TOKEN_USED ? 23
-           : type >= PEER_SEAL_FAULT ? 18
-           : type >= PEER_TLS_FAULT  ? 16
-           : type > PEER_VITALS      ? 14
-           : type > PEER_FACTS       ? 13
-           : type >= PEER_FACTS_ASK  ? 12
-           : type > PEER_REGION      ? 8
-           : type >= PEER_PROBED     ? 7
-           : type >= PEER_PRIORITY   ? 6
-           : type >= PEER_DELIVERIES ? 3
-           : type >= PEER_DIGEST     ? 2
-                                     : 1;
+    return type >= PEER_AUDIT_ASK ? 33 : 1;
 }
 
+/* in has a head at least. */
 static enum err read_head(struct span in, uint8_t version, struct head *h)
 {
     bool whole = span_u32(&in, &h->len) && span_u8(&in, &h->version) && span_u8(&in, &h->type) &&

@@ -49,8 +49,7 @@ static void answer_peer(struct peer_search *p, enum err e, const struct audit_fo
         f.audit.lines = found->lines;
         f.audit.last = found->last;
     }
-    if (!(n->state.audit && n->state.audit->closing) &&
-        peers_protocol_version(n, p->from) >= peer_since(PEER_AUDIT))
+    if (!(n->state.audit && n->state.audit->closing))
         peers_send(n, p->from, &f);
     arena_close(&p->arena);
     mem_free(&n->alloc, p, sizeof(*p));
@@ -177,14 +176,13 @@ static void ask_member(struct audit_gathering *g, const struct member *member)
     struct member_result *m = &g->members[g->n++];
     struct peer_frame f = { .type = PEER_AUDIT_ASK,
                             .audit_ask = { g->id, g->query->raw, g->query->as_owner } };
-    unsigned version = peers_protocol_version(g->node, member->id);
     m->id = member->id;
     m->name =
         arena_text(&g->arena, member->info.name.len ? member->info.name : member->info.peer_url);
-    if (version && version < peer_since(PEER_AUDIT_ASK))
-        m->error = "it runs an earlier release, so ask it directly";
-    else if (!version || !peers_send(g->node, member->id, &f))
-        m->error = "it cannot be reached";
+    if (!peers_send(g->node, member->id, &f))
+        m->error = peers_connected(g->node, member->id)
+                       ? "it runs an earlier release, so ask it directly"
+                       : "it cannot be reached";
     m->awaited = !m->error;
 }
 

@@ -163,8 +163,6 @@ static const char *why_blocked(const struct schedule *b)
 {
     if (b->node->params.data_dir_is_copied)
         return COPIED_DIR ". " COPIED_DIR_ADVICE;
-    if (!b->folder.dir && b->node->machine.level < MACHINE_LEVEL_0_4)
-        return "uploads need cluster version 32; upgrade all members";
     if (!encrypts(b) || seal_is_unsealed(b->node))
         return NULL;
     return seal_is_unconfigured(b->node)

@@ -296,14 +296,10 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
                                 size_t n_keys)
 {
     struct node *n = call->node;
-    /* Until the cluster version rises, every limit is a legacy one without being marked. */
-    bool all_legacy = n->machine.level <= MACHINE_LEVEL_0_2;
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
     const struct call_request *request = call_get_running_request(call);
     bool is_login = request && request->is_login;
-    if (is_login && all_legacy)
-        return ERR_OK;
     int64_t now_ms = loop_now_ms(n->loop);
     if (is_login)
         return refuse_if_waiting(call,
@@ -317,7 +313,7 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
             call, limit_take_or_reserve(n->machine.limit, user, keys, n_keys, now_ms));
     /* Other lists do not count for longer prefixes, or one exhausted limit would block every wide
      * list. Spring's clients have no narrower request, so its reads do. */
-    bool trees = call->rest && call->rest->route == ROUTE_SPRING && !all_legacy;
+    bool trees = call->rest && call->rest->route == ROUTE_SPRING;
     return refuse_if_waiting(call,
                              trees ? limit_take_trees(n->machine.limit, user, keys, n_keys, now_ms)
                                    : limit_take(n->machine.limit, user, keys, n_keys, now_ms));

@@ -282,13 +282,13 @@ static void store_read(struct call *call, const struct request *r, struct span m
 /* Starts a write to the store. A raw write is one through the key-value API. If it is a dry run, or
  * if a guard could cover it, this member checks it against its own state. That check must see every
  * guard and reference that was committed before the write arrived, so such a write first waits for
- * a read index. */
+ * a read index. Below the floor every raw write does, because that wait ends with the raise. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
     bool needs_current_state =
-        r->plain && (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                              raw_write_touches_configs(n->machine.kv, r)));
+        r->plain && (call->waiter.dry_run || !machine_supports(&n->machine, FEATURE_0_4) ||
+                     raw_write_touches_configs(n->machine.kv, r));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))

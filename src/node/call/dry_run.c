@@ -46,8 +46,6 @@ static bool takes_several_steps(const struct call *call, const struct request *r
      * node's own name (REQUEST_BY_NODE). */
     if (route == ROUTE_SECRET || route == ROUTE_SECRETS)
         return r->auth_revision == REQUEST_BY_NODE;
-    if (route == ROUTE_ACCOUNT || route == ROUTE_ROLE)
-        return call->node->machine.level < MACHINE_LEVEL_AUTH_UPDATE;
     return route == ROUTE_MESH_ADMIT;
 }
 

@@ -107,8 +107,7 @@ static enum err check_configs(struct call *call, const struct request **r,
         call->refusal = arena_text(&call->arena, span_text(detail));
         return e;
     }
-    *out =
-        fence->condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE ? fence : NULL;
+    *out = fence->condition.n_compares ? fence : NULL;
     return adopt(call, given, overrides);
 }
 

@@ -101,33 +101,6 @@ static void on_state_installed(struct node *n)
                                      regions_local_name(n->machine.regions));
 }
 
-/* After an upgrade from release 0.1 or 0.2, stores the list of that release's environments. */
-static void record_legacy_environments(struct node *n)
-{
-    enum { RETRY_MS = 500 };
-    int64_t *retry_ms = &n->state.config->legacy_retry_ms;
-    if (!n->machine.legacy_revision || loop_now_ms(n->loop) < *retry_ms ||
-        transfer_is_loading_snapshot(n) || !replica_is_home_region_leader(n))
-        return;
-    struct txn t = { .arena = &n->turn };
-    struct buf names;
-    buf_open(&names, &n->alloc);
-    if (!kv_get(n->machine.kv, LEGACY_ENVIRONMENTS_KEY, 0))
-        legacy_list_environments(&n->machine, &n->turn, &names);
-    bool done = !names.len;
-    txn_require_mod_revision(&t, LEGACY_ENVIRONMENTS_KEY, 0);
-    txn_put(&t, LEGACY_ENVIRONMENTS_KEY, &names);
-    *retry_ms = done ? INT64_MAX : loop_now_ms(n->loop) + RETRY_MS;
-    if (!done && replica_propose_txn(n, &t) == ERR_OK)
-        node_schedule_immediate_loop_iteration(n);
-}
-
-static bool on_iteration(struct node *n)
-{
-    record_legacy_environments(n);
-    return false;
-}
-
 static void measure(struct node *n, struct gauges *g)
 {
     const struct config *c = n->state.config;
@@ -143,22 +116,50 @@ static void measure(struct node *n, struct gauges *g)
     g->references = (double)links_count(c->links);
 }
 
-static void record_environment(struct txn *t, const struct kv *kv, struct span name, size_t room)
+/* Puts the environment's record, unless `t` is full or has one, or `room` allows no new record. */
+static void put_record(struct txn *t, const struct kv *kv, struct span name,
+                       struct environment_record record, int64_t *room)
 {
     struct span key = environment_record_key(t->arena, name);
-    struct environment_record record = { .spring_reads_default = true };
     struct buf value;
-    bool wanted = t->n_ops < room && environment_name_is_valid(name) && !span_is(name, "default") &&
-                  !span_is(name, "mesh") && !kv_get(kv, key, 0);
+    bool is_new = !kv_get(kv, key, 0);
+    bool wanted = t->n_ops < TXN_MAX && environment_name_is_valid(name) && (!is_new || *room > 0);
     for (size_t i = 0; i < t->n_ops; i++)
         wanted = wanted && !span_equal(t->ops[i].put.key, key);
     if (!wanted)
         return;
+    *room -= is_new;
     buf_open(&value, t->arena->alloc);
     buf_span(&value, environment_encode_record(record, t->arena));
     txn_require_unchanged(t, kv, key);
     txn_put(t, key, &value);
     t->ops[t->n_ops - 1].put.type = KV_JSON;
+}
+
+static bool is_built_in(struct span name)
+{
+    return span_is(name, "default") || span_is(name, "mesh");
+}
+
+static void keep_old_precedence(const struct machine *m, struct txn *t, int64_t *room)
+{
+    struct buf list;
+    buf_open(&list, t->arena->alloc);
+    legacy_list_environments(m, t->arena, &list);
+    for (size_t i = 0; i < list.len; i++)
+        list.data[i] = list.data[i] < ' ' ? ' ' : list.data[i];
+    for (struct span rest = buf_all(&list); rest.len;) {
+        struct span name = span_cut(&rest, ' ');
+        const struct kv_version *v = kv_get(m->kv, environment_record_key(t->arena, name), 0);
+        struct environment_record record = { .spring_reads_default = !is_built_in(name) };
+        if (v)
+            record = environment_parse_record(kv_value(v), t->arena);
+        if (record.spring_old_precedence)
+            continue;
+        record.spring_old_precedence = true;
+        put_record(t, m->kv, name, record, room);
+    }
+    buf_close(&list);
 }
 
 /* Gives a record to each environment that exists only through its values, or as a parent. Beyond
@@ -167,13 +168,16 @@ static bool migrate(struct node *n, struct txn *t)
 {
     const struct kv *kv = n->machine.kv;
     struct environment_names all = environment_list(kv, t->arena);
-    int64_t left =
+    int64_t room =
         ENVIRONMENTS_MAX - kv_count(kv, keys_prefix(KEYS_ENV), keys_prefix_end(KEYS_ENV));
-    size_t room = left < 0 ? 0 : left < TXN_MAX ? (size_t)left : TXN_MAX;
+    keep_old_precedence(&n->machine, t, &room);
     for (size_t i = 0; i < all.n; i++) {
         struct span chain[ENVIRONMENT_LEVELS_MAX];
         size_t levels = environment_load_current_ancestry(kv, all.items[i], t->arena, chain);
-        record_environment(t, kv, chain[levels - 1], room);
+        struct span root = chain[levels - 1];
+        if (!is_built_in(root) && !kv_get(kv, environment_record_key(t->arena, root), 0))
+            put_record(t, kv, root, (struct environment_record){ .spring_reads_default = true },
+                       &room);
     }
     return t->n_ops > 0;
 }
@@ -188,7 +192,6 @@ const struct subsystem config_subsystem = { .name = "config",
                                             .dropped = on_state_dropped,
                                             .installed = on_state_installed,
                                             .runs_while_loading = true,
-                                            .iteration = on_iteration,
                                             .measure = measure };
 
 struct flagsets *config_get_flag_cache(const struct node *n)
@@ -220,10 +223,5 @@ void config_fill_validation_context(const struct node *n, struct config_callback
     callbacks->list_tags = &n->state.config->list_tags;
     callbacks->schemas = n->state.config->schemas;
     callbacks->links = n->state.config->links;
-    callbacks->rollouts =
-        n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_get_rollout_index(n) : NULL;
-    callbacks->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
-    callbacks->guards_11 = n->machine.level >= MACHINE_LEVEL_GUARDS;
-    callbacks->approval_digests = n->machine.level >= MACHINE_LEVEL_APPROVALS;
-    callbacks->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
+    callbacks->rollouts = config_get_rollout_index(n);
 }

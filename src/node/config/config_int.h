@@ -36,5 +36,4 @@ struct config {
     struct schemas *schemas;
     struct rollout_index *rollouts;
     struct links *links;
-    int64_t legacy_retry_ms; /* earliest time of the next attempt to list the legacy environments */
 };

@@ -682,9 +682,6 @@ static bool is_abandoned_write(const struct consul_query *q)
  * could make members send health probes to any address. */
 static bool adopt_agent_node(struct consul_query *q)
 {
-    /* The minimum cluster version for `confman agent`. A leader that runs an older release would
-     * not end the Consul sessions of a failed host. */
-    enum { AGENTS_LEVEL = 14 };
     struct call *call = q->owner;
     const struct catalog *c = registry_get_catalog_if_ready(call->node);
     struct catalog_address ip;
@@ -693,9 +690,6 @@ static bool adopt_agent_node(struct consul_query *q)
         return true;
     if (!c || !cluster_can_serve_reads(call->node)) {
         call->handler.ops->problem(ERR_UNHEALTHY, NULL, &call->arena, &a);
-    } else if (call->node->machine.level < AGENTS_LEVEL) {
-        consul_build_text_response(500, SPAN("agents need cluster version 14: upgrade all members"),
-                                   &a);
     } else if (!consul_is_valid_node_name(q->agent_node) || !utf8_valid(q->agent_node)) {
         consul_build_text_response(400, SPAN("Invalid node name in X-Confman-Node"), &a);
     } else if (is_abandoned_write(q)) {

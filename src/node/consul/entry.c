@@ -612,12 +612,8 @@ void consul_handle_catalog_write(struct call *call)
         registry_record_who_registered_checks(call, &q->call.entry->checks[i].check, 1);
     bool known = catalog_parse_address(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
-    if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {
-        consul_build_text_response(
-            500, SPAN("named nodes are not supported until all members are upgraded"), &a);
-        consul_respond(call, &a);
-    } else if (known && catalog_parse_address(address, &given) &&
-               memcmp(given.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
+    if (known && catalog_parse_address(address, &given) &&
+        memcmp(given.bytes, ip.bytes, sizeof(ip.bytes)) != 0) {
         consul_build_formatted_text_response(
             &call->arena, 400, &a, "Invalid node address: this node is at %.*s",
             (int)q->entering->agent.len, (const char *)q->entering->agent.data);

@@ -16,8 +16,6 @@ enum {
     /* A ?recurse or transaction response above this size is encoded on a worker thread. */
     LARGE_RESPONSE_BYTES = 4 << 20,
     RANDOM_BYTES = 16,
-    /* The cluster version from which one transaction may delete a key and then put it again. */
-    LEVEL_RECREATES = 10,
 };
 #define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
@@ -395,22 +393,6 @@ static void ops_written(struct consul_query *q, const struct reply *reply)
     respond_with_outcome(q, reply->revision);
 }
 
-/* Removes each delete that is directly followed by a put of the same key, because a leader that
- * runs an older release refuses such a transaction. The put alone has the same effect, except that
- * the key keeps its CreateIndex. */
-static void drop_deletes_before_puts(struct consul_kv_plan *p)
-{
-    size_t kept = 0;
-    for (size_t i = 0; i < p->n_ops; i++) {
-        const struct kv_op *op = &p->ops[i], *next = op + 1;
-        bool recreates = i + 1 < p->n_ops && op->type == KV_OP_DELETE && !op->del.range_end.len &&
-                         next->type == KV_OP_PUT && span_equal(op->del.key, next->put.key);
-        if (!recreates)
-            p->ops[kept++] = *op;
-    }
-    p->n_ops = kept;
-}
-
 static void ops_failed(struct consul_query *q, const struct reply *reply)
 {
     (void)reply;
@@ -442,8 +424,6 @@ static void plan_ops(struct consul_query *q)
     enum err e = consul_kv_plan_txn(n->machine.kv, loop_wall_ms(n->loop), q->call.ops,
                                     q->call.n_ops, &limits, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
-    if (n->machine.level < LEVEL_RECREATES)
-        drop_deletes_before_puts(p);
     if (e != ERR_OK) {
         consul_respond_error(call, e);
     } else if (p->n_ops) {
@@ -589,8 +569,7 @@ static void create_session(struct consul_query *q)
     int64_t ns = 0;
     q->session = q->call.session;
     q->session.agent = q->agent;
-    if (n->machine.level >= MACHINE_LEVEL_OWNERS)
-        q->session.owner = arena_copy(&q->owner->arena, q->request.user);
+    q->session.owner = arena_copy(&q->owner->arena, q->request.user);
     /* The session's node must be in the catalog, unless it is the caller's own node. A caller's
      * node is not added to the catalog until the caller registers something. */
     if (q->call.node.len && !span_equal(q->call.node, node_of(q, q->agent))) {
@@ -657,7 +636,7 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
 }
 
 /* Returns the user who owns the session. A session created below cluster version
- * MACHINE_LEVEL_OWNERS stores no owner, so the author of its record is used. The record is never
+ * 11 stores no owner, so the author of its record is used. The record is never
  * rewritten, so that author is the session's creator. */
 static struct span session_owner(const struct consul_query *q)
 {

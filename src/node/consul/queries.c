@@ -234,8 +234,6 @@ static const char *find_conflict(struct consul_query *q, const struct prepared_q
     const struct kv *kv = n->machine.kv;
     const struct kv_version *v = kv_get(kv, prepared_query_key(q->call.query_name, &n->turn), 0);
     struct prepared_query other;
-    if (n->machine.level < PREPARED_LEVEL)
-        return "Prepared queries need cluster version 14: upgrade all members";
     if (v && prepared_query_decode(v, &n->turn, &other) && (!old || !span_equal(other.id, old->id)))
         return arena_format(&n->turn, "name '%.*s' aliases an existing query name",
                             SPAN_ARG(q->call.query_name));

@@ -344,9 +344,8 @@ void consul_wake_on_remote_reload(struct node *n)
 /* Wakes a blocking query if its user's permissions have changed, but only once two consecutive
  * calls of this function have seen the same new permissions.
  *
- * The reason for the delay is that, below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role update
- * first revokes the old permissions and then grants the new ones. A query that woke in between
- * could wrongly return an empty list. */
+ * The reason for the delay is that a client of etcd's API changes a role in steps, such as a
+ * revocation and then a grant. A query that woke in between could wrongly return an empty list. */
 static void check_permissions(struct node *n, struct consul_query *q)
 {
     uint64_t stamp = auth_permissions_stamp(n->machine.auth, q->request.user);

@@ -3,9 +3,6 @@
 
 #define TEXT(n, ...) arena_format(&(n)->turn, __VA_ARGS__)
 
-static const char *const needs_upgrade =
-    "databases need cluster version 32; upgrade all members to release 0.4 first";
-
 static void put(struct node *n, struct txn *t, struct span key, struct buf *value)
 {
     key = arena_copy(t->arena, key);
@@ -84,8 +81,7 @@ const char *database_plan_put(struct node *n, struct txn *t, const struct databa
     struct database_record next = *d, before;
     struct rotation admin;
     bool exists = database_load(n, d->name, &before);
-    const char *why =
-        n->machine.level < MACHINE_LEVEL_0_4 ? needs_upgrade : database_record_error(d);
+    const char *why = database_record_error(d);
     if (why || (why = already_managed(n, d->name, d->user)))
         return why;
     if (!exists && database_list_keys(n, SPAN(DATABASE_RECORDS)).n >= DATABASES_MAX)

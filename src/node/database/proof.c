@@ -182,7 +182,7 @@ static void start_round(struct node *n, struct proofs *p, struct round *r,
     struct peer_frame f = { .type = PEER_HOLDERS_ASK,
                             .holders_ask = { r->id, of->name, of->published_ms } };
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
-        if (m->id != n->header.member_id && peers_protocol_version(n, m->id) >= peer_since(f.type))
+        if (m->id != n->header.member_id && peers_connected(n, m->id))
             peers_send(n, m->id, &f);
     if (write_answer(n, p, of->name, of->published_ms, &r->answers, &r->forgetful))
         r->answered[r->n_answered++] = n->header.member_id;

@@ -461,8 +461,6 @@ static void run(struct call_request *request)
     c->writing = false;
     if (q->verb == DATABASE_ASK_LIST)
         e = q->of_rotation ? list_rotations(c) : list_databases(c);
-    else if (request->writes && c->node->machine.level < MACHINE_LEVEL_0_4)
-        e = ERR_LEVEL;
     else if (q->verb == DATABASE_ASK_DELETE && c->written)
         e = answer_deleted(c);
     else if (q->has_version && !c->written && q->version != version_of(c->node, q->database.name))

@@ -34,8 +34,7 @@ struct storage_options {
     uint64_t salt;            /* random seed for the segment salts */
     uint64_t incarnation;     /* random, not 0; used if the directory has none yet */
     uint32_t segment_bytes;   /* LOG_SEGMENT_BYTES, except in tests */
-    /* A new log begins with segments of an eighth of that size, and grows to it. Releases before
-     * cluster version 14 cannot append to such a log. */
+    /* A new log begins with segments of an eighth of that size, and grows to it. */
     bool starts_small;
 };
 

@@ -73,21 +73,18 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
     f.type = PEER_FACTS;
     doctor_collect_facts(n, &n->state.doctor->history, &f.facts, &fault.tls_fault);
     f.facts.id = fault.tls_fault.id = id;
-    if (peers_protocol_version(n, to) >= peer_since(PEER_SEAL_FAULT) && seal_has_bad_key_file(n))
+    if (seal_has_bad_key_file(n))
         peers_send(n, to, &(struct peer_frame){ .type = PEER_SEAL_FAULT, .seal_fault.id = id });
-    if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUPS_LEAVE) && backups_leave_member(n))
+    if (backups_leave_member(n))
         peers_send(n, to,
                    &(struct peer_frame){ .type = PEER_BACKUPS_LEAVE, .backups_leave.id = id });
-    if (peers_protocol_version(n, to) >= peer_since(PEER_DIR_COPIED) &&
-        n->params.data_dir_is_copied)
+    if (n->params.data_dir_is_copied)
         peers_send(n, to, &(struct peer_frame){ .type = PEER_DIR_COPIED, .dir_copied.id = id });
     struct peer_frame backup = { .type = PEER_BACKUP_FAULT, .backup_fault.id = id };
     backup.backup_fault.why = backups_explain_overdue(n, &n->turn, &backup.backup_fault.newest_s);
-    if (peers_protocol_version(n, to) >= peer_since(PEER_BACKUP_FAULT) &&
-        backup.backup_fault.why.len)
+    if (backup.backup_fault.why.len)
         peers_send(n, to, &backup);
-    if ((fault.tls_fault.reload || fault.tls_fault.renewal) &&
-        peers_protocol_version(n, to) >= peer_since(PEER_TLS_FAULT))
+    if (fault.tls_fault.reload || fault.tls_fault.renewal)
         peers_send(n, to, &fault);
     peers_send(n, to, &f);
 }
@@ -121,7 +118,7 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
 {
     for (size_t i = 0; i < s->cluster.n_members; i++) {
         struct doctor_member *m = &s->cluster.members[i];
-        if (m->id != from || m->reported || m->version < peer_since(PEER_FACTS) || f->wall_ms < 0)
+        if (m->id != from || m->reported || !m->version || f->wall_ms < 0)
             continue;
         m->reported = true;
         m->state = DOCTOR_UP;
@@ -213,24 +210,6 @@ static bool on_iteration(struct node *n)
 
 /* ---- asking ---- */
 
-/* Returns the state to report for a member that does not answer the doctor's request for its
- * status. That is normally "down".
- *
- * A member of an older release cannot answer, because it does not support the request. It counts as
- * up if it has recently sent Raft messages. An open connection is not enough, because a frozen
- * process keeps its connections. */
-static enum doctor_state state_before_answer(const struct node *n, const struct member *member,
-                                             const struct doctor_member *m)
-{
-    if (!m->version)
-        return member->info.incarnation ? DOCTOR_DOWN : DOCTOR_UNSTARTED;
-    if (m->version >= peer_since(PEER_FACTS))
-        return DOCTOR_DOWN;
-    if (m->tracked)
-        return m->silent_ms > DOCTOR_WAIT_MS ? DOCTOR_DOWN : DOCTOR_UP;
-    return m->id == replica_leader_id(n) ? DOCTOR_UP : DOCTOR_UNKNOWN;
-}
-
 /* Returns host:port of the first address in a list. */
 static struct span host_and_port(const char *urls)
 {
@@ -269,8 +248,8 @@ static void add_member(struct survey *s, const struct member *member)
         m->match_index = progress.match;
         m->silent_ms = loop_lasting_ms() - progress.heard_ms;
     }
-    m->state = state_before_answer(n, member, m);
-    if (m->version >= peer_since(PEER_FACTS)) {
+    m->state = m->version || member->info.incarnation ? DOCTOR_DOWN : DOCTOR_UNSTARTED;
+    if (m->version) {
         peers_send(n, m->id, &f);
         s->waiting++;
     }
@@ -406,11 +385,10 @@ static void add_failover(struct doctor_cluster *c, struct node *n, const struct 
     c->conflicts = (int64_t)s->most_conflicts;
     if (regions_local_region_removal_reason(n->machine.regions))
         return;
-    bool can_choose = enough && n->machine.level >= MACHINE_LEVEL_0_4;
     c->stopped_home = s->stopped_home;
-    c->could_fence = can_choose && !s->fencing && !region_failover_was_chosen(n);
+    c->could_fence = enough && !s->fencing && !region_failover_was_chosen(n);
     c->bare_majority = s->fencing && s->spare_regions == 0;
-    c->failover_by_option = can_choose && s->failover_by_option;
+    c->failover_by_option = enough && s->failover_by_option;
     c->failover_inactive = !enough && s->failover.seconds;
     add_sole_prefixes(c, t, &n->turn);
 }

@@ -163,10 +163,9 @@ void doctor_compare_seals(struct node *n, struct facts_history *h)
     if (!sealed)
         h->n_sealed = 0;
     for (const struct member *m = all->members; sealed && m < all->members + all->n; m++) {
-        if (m->id == n->header.member_id || !peers_protocol_version(n, m->id))
+        if (m->id == n->header.member_id || !peers_connected(n, m->id))
             continue;
         n->state.defers_to_unsealed |= find_sealed(h, m->id) == h->n_sealed;
-        if (peers_protocol_version(n, m->id) >= peer_since(PEER_FACTS))
-            peers_send(n, m->id, &(struct peer_frame){ .type = PEER_FACTS_ASK });
+        peers_send(n, m->id, &(struct peer_frame){ .type = PEER_FACTS_ASK });
     }
 }

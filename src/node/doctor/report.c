@@ -34,10 +34,9 @@ static void write_checks(struct jsonw *w, const char *name, unsigned checks)
 static void write_member(const struct doctor_report *r, const struct doctor_member *m,
                          struct jsonw *w)
 {
-    static const char *const states[] = { [DOCTOR_UP] = "up",
-                                          [DOCTOR_DOWN] = "down",
-                                          [DOCTOR_UNSTARTED] = "unstarted",
-                                          [DOCTOR_UNKNOWN] = "unknown" };
+    static const char *const states[] = {
+        [DOCTOR_UP] = "up", [DOCTOR_DOWN] = "down", [DOCTOR_UNSTARTED] = "unstarted"
+    };
     const char *role = m->voter ? "voter" : "learner";
     int64_t lag = doctor_member_lag(r->cluster, m);
     jsonw_object(w);

@@ -108,7 +108,7 @@ static struct votes count_votes(const struct doctor_cluster *c)
         if (!m->voter)
             continue;
         v.all++;
-        v.reachable += m->state == DOCTOR_UP || m->state == DOCTOR_UNKNOWN;
+        v.reachable += m->state == DOCTOR_UP;
         v.following += m->reported && m->facts.leader == c->leader;
         v.full += m->reported && m->facts.nospace;
         v.stalled += m->state == DOCTOR_UP && m->stalled;
@@ -211,11 +211,6 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
                 m, "it does not answer");
         return;
     }
-    if (!m->reported)
-        add_gap(r,
-                MEMBER_CHECKS | (lag < 0 ? 1u << DOCTOR_LAG : 0) |
-                    (m->state == DOCTOR_UNKNOWN ? 1u << DOCTOR_MEMBERS : 0),
-                m, "its release is too old to report; upgrade it");
     if (m->reported && m->facts.loading)
         add_gap(r, 1u << DOCTOR_SEAL, m, "it is loading its state");
     if (m->reported && !m->facts.leader && has_quorum(c))
@@ -700,8 +695,7 @@ static void check_copies(struct doctor_report *r)
     FOR_MEMBERS(m, c)
     {
         any_leave = any_leave || m->backups_leave;
-        if (m->reported && has_backups(&m->facts) && !m->backups_leave &&
-            m->version >= peer_since(PEER_BACKUPS_LEAVE))
+        if (m->reported && has_backups(&m->facts) && !m->backups_leave)
             keeping = keeping ? arena_format(r->arena, "%s, %s", keeping, m->name) : m->name;
     }
     if (keeping && any_leave)

@@ -38,7 +38,6 @@ enum doctor_state {
     DOCTOR_UP,
     DOCTOR_DOWN,
     DOCTOR_UNSTARTED, /* the member was added, but has never connected */
-    DOCTOR_UNKNOWN,   /* the member is connected, but its release is too old to report facts */
 };
 
 struct doctor_member {

@@ -140,11 +140,6 @@ TEST(doctor_has_no_lag_for_a_member_that_never_answered_the_leader)
 TEST(doctor_passes_only_what_it_checked)
 {
     reset();
-    silence(z, DOCTOR_UNKNOWN, 11);
-    EXPECT(says("z supports cluster version 11") && says("too old to report"));
-    EXPECT(says("\"passed\":[\"quorum\",\"integrity\",\"backups\",\"authentication\",\"sinks\","
-                "\"regions\",\"guards\",\"rotations\"]"));
-    reset();
     silence(z, DOCTOR_DOWN, 0);
     EXPECT(says("\"passed\":[\"quorum\",\"backups\","));
     reset();
@@ -235,8 +230,6 @@ TEST(doctor_backups)
 TEST(doctor_copies_off_the_members)
 {
     reset();
-    EXPECT(!says("only on the members")); /* members of an earlier release cannot upload */
-    a->version = b->version = z->version = c.version = peer_since(PEER_BACKUPS_LEAVE);
     c.seal_key_lacks_copy = true;
     EXPECT(!says(PROBLEMS) && says("Backups exist only on") && says("seal confirm-copy"));
     a->backups_leave = true;
@@ -245,7 +238,6 @@ TEST(doctor_copies_off_the_members)
     c.seal_key_lacks_copy = false;
     EXPECT(!says(PROBLEMS) && !says("only on the members"));
     reset();
-    a->version = peer_since(PEER_BACKUPS_LEAVE);
     c.n_members = c.leader = 1;
     c.seal_key_lacks_copy = true;
     EXPECT(!says("only on the members"));

@@ -432,9 +432,9 @@ static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca,
         if (!read_region_report(c->node, x, &signer))
             return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                                  "region %.*s has not reported that it renews its certificates. "
-                                 "Its members need cluster version %d and --managed-tls-dir; if "
-                                 "it has just joined, try again",
-                                 SPAN_ARG(x->name), MACHINE_LEVEL_CLUSTER_CA);
+                                 "Its members need --managed-tls-dir; if it has just joined, try "
+                                 "again",
+                                 SPAN_ARG(x->name));
         if (finish && !span_equal(signer, fingerprint))
             return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                                  "region %.*s has not reported that all its members have "
@@ -449,8 +449,6 @@ enum err enroll_create_ca(struct enroll_call *c)
 {
     struct enroll_ca existing;
     struct new_ca fresh;
-    if (c->node->machine.level < MACHINE_LEVEL_CLUSTER_CA)
-        return ERR_LEVEL;
     if (enroll_read_ca(c->node, &existing) != ERR_CLUSTER_CA_NONE)
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "the cluster already has a CA; to replace it, run confman ca rotate");

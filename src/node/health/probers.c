@@ -188,8 +188,7 @@ static void flush_results(struct node *n)
     uint64_t leader = replica_leader_id(n);
     f.probed.assignment = (uint64_t)catalog_get_prober_list(d->catalog)->revision;
     f.probed.found = buf_all(&d->probers.found);
-    if (leader && leader != n->header.member_id &&
-        peers_protocol_version(n, leader) >= peer_since(f.type))
+    if (leader && leader != n->header.member_id && peers_connected(n, leader))
         peers_send(n, leader, &f);
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
@@ -274,7 +273,7 @@ static bool should_probe(struct node *n, uint64_t id)
     int64_t now = loop_now_ms(n->loop);
     if (id == n->header.member_id)
         return true;
-    bool knows = peers_protocol_version(n, id) >= peer_since(PEER_PROBED);
+    bool connected = peers_connected(n, id);
     if (!replica_get_follower_progress(n, id, &progress) ||
         loop_lasting_ms() - progress.heard_ms > PROBERS_SILENT_MS) {
         c->since_ms = 0;
@@ -282,7 +281,7 @@ static bool should_probe(struct node *n, uint64_t id)
     }
     c->since_ms = c->since_ms ? c->since_ms : now;
     return catalog_member_runs_health_probes(d->catalog, id) ||
-           (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
+           (connected && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
 /* ---- on the leader: moving the instances of a member whose address has changed ---- */
@@ -407,7 +406,7 @@ bool probers_run_due_checks_step(struct node *n)
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
         catalog_mass_failure_guard_tick(d->guard, registry_clock_excluding_stalls_ms(n));
-        if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_registrations(d->catalog))
+        if (catalog_has_registrations(d->catalog))
             update_assignment(n);
     }
     bool more = adopt_assignment(n);

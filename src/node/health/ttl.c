@@ -52,11 +52,6 @@ static struct heartbeat_member *member_of(struct heartbeats *h, uint64_t id)
     return spare;
 }
 
-static bool supports_heartbeats(const struct node *n, uint64_t id)
-{
-    return peers_protocol_version(n, id) >= peer_since(PEER_HEARTBEATS);
-}
-
 static void note_connected_members(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
@@ -120,7 +115,7 @@ static void request_ages(struct node *n, uint64_t id)
     f.ages.id = h->term;
     CHECK(h->phase != HEARTBEAT_IDLE);
     m->queried_term = h->term;
-    m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
+    m->answered = !peers_send(n, id, &f);
 }
 
 /* Asks the other members when they last received each TTL check's heartbeat, once per member and
@@ -131,7 +126,7 @@ static void request_all_ages(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         uint64_t id = replica_members(n)->members[i].id;
-        if (id != n->header.member_id && supports_heartbeats(n, id) &&
+        if (id != n->header.member_id && peers_connected(n, id) &&
             member_of(h, id)->queried_term != h->term)
             request_ages(n, id);
     }
@@ -143,7 +138,7 @@ static bool all_answered(struct node *n)
     bool all = true;
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         uint64_t id = replica_members(n)->members[i].id;
-        if (id != n->header.member_id && supports_heartbeats(n, id))
+        if (id != n->header.member_id && peers_connected(n, id))
             all = all && member_of(h, id)->answered;
     }
     return all;

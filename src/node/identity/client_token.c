@@ -190,7 +190,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     const struct auth *auth = n->machine.auth;
     bool created = span_starts(t->path, SPAN(BEARER_MADE));
     if (t->origin.kind != BEARER_ORIGIN_UNKNOWN || !t->user.len || !auth_enabled(auth) ||
-        n->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN || bearer_parent(t, &n->turn).len)
+        bearer_parent(t, &n->turn).len)
         return false;
     if (created ? auth_has_role(auth, t->user, AUTH_ROOT)
                 : !span_is(t->path, "auth/userpass/login"))

@@ -3,8 +3,7 @@
  * until the periodic cleanup has removed those tokens.
  *
  * The entries are derived from the replicated journal of auth changes, so all members agree, even
- * after a restart. Below MACHINE_LEVEL_REMOTE_USER_DELETES, deletions from other regions are not in
- * the journal, and a restart loses them. */
+ * after a restart. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -33,7 +33,7 @@ static bool journal_covers_token_lifetime(const struct node *n)
     for (size_t i = 0; i < journal_count(j); i++)
         if (journal_get_entry(j, i).at_ms - JOURNAL_DAYS_MAX * INT64_C(86400000) > oldest_token_ms)
             return false;
-    return n->machine.level >= MACHINE_LEVEL_JOURNAL && journal_count(j) < JOURNAL_LINES_MAX;
+    return journal_count(j) < JOURNAL_LINES_MAX;
 }
 
 /* Returns an upper bound on the auth revision at which authentication was last disabled, or 0 if it

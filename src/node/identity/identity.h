@@ -364,19 +364,15 @@ enum reconcile_mode {
     RECONCILE_BY_NODE, /* The node makes the change with its own permissions. */
 };
 
-/* Changes a user or role to match `goal`, and then resumes the call. `goal` and its data must live
- * as long as the call.
+/* Changes a user or role to match `goal` with one atomic command, and then resumes the call.
+ * `goal` and its data must live as long as the call.
  *
  * Returns true if it finished at once, with the result in *e. Otherwise `done` gets the result
- * later. After RECONCILE_STEPS_MAX commands it gives up with ERR_TOO_MANY_REQUESTS.
- *
- * The change is normally one atomic command. Below cluster version MACHINE_LEVEL_AUTH_UPDATE it is
- * a series of commands, revocations first, and other requests can see the intermediate states. */
+ * later. After RECONCILE_STEPS_MAX commands it gives up with ERR_TOO_MANY_REQUESTS. */
 bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
                             enum reconcile_mode mode, void (*done)(struct call *call, enum err e),
                             enum err *e);
-/* Handles the reply to one auth command that auth_start_reconciling proposed, and proposes the
- * next. */
+/* Handles the reply to the command that auth_start_reconciling proposed. */
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
 /* True if the call is proposing a change to a user or role, and has more to write afterwards. */
 bool auth_reconcile_is_partial(const struct call *call);

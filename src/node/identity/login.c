@@ -623,16 +623,11 @@ static bool forwarded_credential_is_revoked(struct call *call, struct span user)
                                     loop_wall_ms(n->loop));
 }
 
-static bool is_group(const struct node *n, struct span user)
-{
-    return auth_is_group(user) && n->machine.level >= MACHINE_LEVEL_0_4;
-}
-
 static enum err check_author(struct node *n, const struct request *r)
 {
     /* A disabled user's tokens are invalid, but it can also have a certificate or a password. */
     if (r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
-        (user_is_disabled(n, r->author) || is_group(n, r->author)))
+        (user_is_disabled(n, r->author) || auth_is_group(r->author)))
         return ERR_PERMISSION_DENIED;
     return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
 }

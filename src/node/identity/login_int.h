@@ -108,7 +108,6 @@ struct identity {
     bool has_disabled_users;   /* Some user is or was disabled. */
     uint64_t group_changes;    /* see oidc_follow_groups */
     int64_t expiry_scan_ms;    /* when oidc_expire_roles scans next */
-    struct reach *reconciling; /* the stepwise changes of users and roles, newest first */
 };
 
 /* Abandons the call's change of a user or role, if it has one. */

@@ -515,13 +515,8 @@ static void propose_token(struct login *l)
     token_hash(span_of(l->letters, TOKEN_LETTERS), hash);
     r.auth.user = user_of(l);
     r.auth.token_hash = span_of(hash, sizeof(hash));
-    /* With an auth revision, a change to any user or role makes the login start again. */
-    const struct machine *m = &l->node->machine;
-    r.auth.checked_revision = m->level >= MACHINE_LEVEL_LOGINS
-                                  ? auth_password_fingerprint(m->auth, user_of(l))
-                                  : l->revision;
-    if (m->level >= MACHINE_LEVEL_TOKEN_TTL)
-        r.auth.token_ttl_ms = login_lifetime_ms(l->call);
+    r.auth.checked_revision = auth_password_fingerprint(l->node->machine.auth, user_of(l));
+    r.auth.token_ttl_ms = login_lifetime_ms(l->call);
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 
@@ -549,7 +544,7 @@ static void propose_hash(struct login *l)
     const struct access_request *access = call->rest ? call->rest->access : NULL;
     enum err e = ERR_OK;
     bool is_own = access && access->verb == ACCESS_USER_OWN_PASSWORD;
-    if (is_own && l->node->machine.level >= MACHINE_LEVEL_PASSWORD_IF)
+    if (is_own)
         r.auth.old_password = l->old_password;
     if (!is_own)
         e = login_set_request_author(call, &r);

@@ -75,8 +75,7 @@ static void register_session(struct call *call, struct span token, struct span v
     slog(SLOG_INFO, "logged in by the issuer", "user=%s",
          slog_quote(arena_text(&call->arena, user)));
     bool is_signed = n->state.identity->logins.key && !vault_key.len;
-    if (!c->refresh.len || n->params.oidc_session_ttl || is_signed ||
-        n->machine.level < MACHINE_LEVEL_ENDS || share_is_used_up(o, user))
+    if (!c->refresh.len || n->params.oidc_session_ttl || is_signed || share_is_used_up(o, user))
         return;
     struct oidc_session *s = mem_zero(&n->alloc, sizeof(*s));
     s->node = n;

@@ -3,11 +3,10 @@
  *
  * A logout writes the key "confman/revoked/<SHA-256 of the token, in hexadecimal>", so all members
  * know of it, even after a restart. The value is the token's natural expiry in Unix milliseconds.
- * For a scheduled revocation, a space and the time of revocation follow. (A member at cluster
- * version 4 ignores that time and treats the token as revoked.) The hash leaves out the text after
- * the token's last dot, because a signature has several valid encodings whereas the signed content
- * has only one. The leader deletes the keys once the tokens have expired anyway. Only root may
- * write under this prefix (core/machine/permit.c).
+ * For a scheduled revocation, a space and the time of revocation follow. The hash leaves out the
+ * text after the token's last dot, because a signature has several valid encodings whereas the
+ * signed content has only one. The leader deletes the keys once the tokens have expired anyway.
+ * Only root may write under this prefix (core/machine/permit.c).
  *
  * The records "confman/revoked/oidc:NAME" of oidc_roles.c expire in the same way. */
 #pragma once

@@ -39,7 +39,7 @@ static void append_origin(struct call *call, struct buf *ticket)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
     bearer_origin_write(&o, &bytes);
-    /* Append the OIDC signing key's fingerprint, which earlier releases ignore. */
+    /* Append the OIDC signing key's fingerprint. */
     if (call->caller.signing_key)
         buf_u64(&bytes, call->caller.signing_key);
     buf_u8(ticket, '.');
@@ -64,8 +64,7 @@ struct span url_ticket_create_for_flag_stream(struct call *call, struct span env
     int64_t end_s = (loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S;
     buf_format(&b, "%lld.", (long long)end_s);
     base64_encode(r.author, true, &b);
-    if (n->machine.level >= MACHINE_LEVEL_TOKEN_ORIGIN)
-        append_origin(call, &b);
+    append_origin(call, &b);
     if (sign(n, environment, buf_all(&b), mac)) {
         buf_u8(&b, '.');
         base64_encode(span_of(mac, MAC), true, &b);

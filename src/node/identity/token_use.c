@@ -56,7 +56,7 @@ void token_reset_idle_timeout_on_all_members(struct node *n, struct proof *p)
     f.token_used.hash = span_of(p->hash, TOKEN_HASH);
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         uint64_t id = replica_members(n)->members[i].id;
-        if (peers_protocol_version(n, id) >= peer_since(PEER_TOKEN_USED))
+        if (peers_connected(n, id))
             peers_send(n, id, &f);
     }
 }

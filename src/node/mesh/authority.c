@@ -13,10 +13,8 @@ void mesh_load_ca(struct node *n)
     if (v && !m->has_authority)
         registry_resend_service_to_subscribers(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
-    m->level = n->machine.level;
     m->has_authority =
-        v && n->machine.level >= MESH_LEVEL &&
-        ca_decode_state(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
+        v && ca_decode_state(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
     if (!m->has_authority)
         m->authority = (struct ca_state){ 0 };
     ca_build_trust_bundle(&m->authority, &m->memory, &m->trust);
@@ -165,8 +163,6 @@ enum err mesh_create_ca(struct mesh_call *c)
     struct node *n = c->node;
     struct ca_change x;
     enum err e;
-    if (n->machine.level < MESH_LEVEL)
-        return ERR_LEVEL;
     if (n->state.mesh->has_authority)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "the mesh already has a certificate authority; `confman mesh rotate` "

@@ -204,13 +204,8 @@ static void follow_default_rule(struct node *n)
     mesh_schedule_xds_push(n);
 }
 
-/* Reloads the mesh CA when the cluster version changes. A restore from an etcd-format backup needs
- * this. The restored store contains the CA, but the cluster starts at the lowest cluster version,
- * and ignores the stored CA until it reaches MESH_LEVEL. */
 static bool on_iteration(struct node *n)
 {
-    if (n->state.mesh->level != n->machine.level)
-        mesh_load_ca(n);
     follow_default_rule(n);
     return false;
 }
@@ -227,8 +222,7 @@ static void on_tick(struct node *n)
      * have changed. Also, an earlier update may have skipped streams whose clients read too
      * slowly. */
     mesh_schedule_xds_push(n);
-    if (!cluster_can_serve_reads(n) || !registry_get_catalog_if_ready(n) ||
-        n->machine.level < MESH_LEVEL)
+    if (!cluster_can_serve_reads(n) || !registry_get_catalog_if_ready(n))
         return;
     mesh_store_summary_of_local_xds_clients(n);
     if (!replica_clock_is_trusted(n))

@@ -17,10 +17,6 @@
 #include "node/call/pipeline.h"
 
 enum {
-    /* Minimum cluster version for the mesh CA. From this version on, only administrators can write
-     * the CA's records in the store. */
-    MESH_LEVEL = 8,
-    MESH_REGIONS_LEVEL = 9, /* cluster version from which each region has its own issuing CA */
     MESH_UPKEEP_MS = 3000,
     /* Maximum number of instances that the status lists as delaying a CA rotation. */
     MESH_WAITING_MAX = 20,
@@ -38,7 +34,6 @@ struct mesh {
     unsigned logged; /* number of warnings logged in the current second, for rate limiting */
 
     bool has_authority;
-    uint8_t level;                    /* cluster version at which the CA was loaded */
     struct ca_state authority;        /* in-memory copy of the stored CA */
     struct ca_region_records regions; /* in-memory copy of each region's CA record */
     uint64_t table;                   /* hash of the region names */

@@ -21,8 +21,7 @@ static struct span key_of(struct node *n, struct span region)
 
 static const struct region_table *table_of(const struct node *n)
 {
-    return n->state.mesh->has_authority && n->machine.level >= MESH_REGIONS_LEVEL &&
-                   regions_local_name(n->machine.regions).len
+    return n->state.mesh->has_authority && regions_local_name(n->machine.regions).len
                ? regions_current_table(n->machine.regions)
                : NULL;
 }
@@ -257,8 +256,6 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
     struct node *n = c->node;
     struct region_update u;
     enum err e = ERR_OK;
-    if (n->machine.level < MESH_REGIONS_LEVEL)
-        return ERR_LEVEL;
     if (!n->state.mesh->regions.n)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "this cluster is not a region: leave out --local");

@@ -62,7 +62,7 @@ static bool step(struct node *n)
     if (!busy) {
         struct buf version;
         buf_open(&version, &n->alloc);
-        buf_format(&version, "%d", MACHINE_LEVEL_0_5);
+        buf_format(&version, "%d", n->machine.level);
         txn_put(&t, keys_prefix(KEYS_MIGRATED), &version);
     }
     struct request r = txn_to_request(&t, true);

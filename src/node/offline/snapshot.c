@@ -164,7 +164,7 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
      * cluster's. Any other id is XORed with the new one. Otherwise a backup from the restored
      * cluster's first second would pass for a backup of the original cluster. */
     uint64_t original = journal_get_cluster_id(m->journal);
-    if (m->level >= MACHINE_LEVEL_JOURNAL && original != o->cluster)
+    if (original != o->cluster)
         journal_set_cluster_id(m->journal, original ? original ^ o->cluster : ~o->cluster);
     buf_span(&m->members, o->members);
     e = with_storage(m, o, place.part, write_state, why);

@@ -3,30 +3,6 @@
 #include "link/probe/probe.h"
 #include "node/registry/registry_int.h"
 
-enum { CHECK_FORMS_LEVEL = 13, NAMED_PORTS_LEVEL = 17 };
-
-/* True if the check needs a newer cluster version, as every check except a plain HTTP GET or TCP
- * check does. A leader of an older release supports only those two kinds, and would report any
- * other as failing. */
-static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind kind,
-                                const struct probe_target *t)
-{
-    return (kind != PROBE_HTTP && kind != PROBE_TCP) || t->tls || c->n_headers || c->body.len ||
-           (c->method.len && !span_is(c->method, "GET"));
-}
-
-/* True if the check's target uses a form that members do not support before cluster version 13.
- * They would report the check as failing. */
-static bool has_newer_form(const struct catalog_check *c, const struct probe_target *t)
-{
-    if (t->kind >= PROBE_SCRIPT)
-        return false;
-    for (size_t i = 0; i < c->target.len; i++)
-        if (c->target.data[i] == ' ' || c->target.data[i] > 127)
-            return true;
-    return t->user.len || !t->host.len;
-}
-
 const char *registry_validate_health_check(struct node *n, const struct catalog_check *c)
 {
     struct probe_options words = {
@@ -45,10 +21,6 @@ const char *registry_validate_health_check(struct node *n, const struct catalog_
                                       : "the target of a check must be HOST:PORT";
     if (t.tls && kind == PROBE_UDP)
         return "UDP checks cannot use TLS";
-    if ((needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS) ||
-        (has_newer_form(c, &t) && n->machine.level < CHECK_FORMS_LEVEL) ||
-        (!span_equal(target, c->target) && n->machine.level < NAMED_PORTS_LEVEL))
-        return "this kind of check is not supported until all members are upgraded";
     return probe_validate_options(&words);
 }
 

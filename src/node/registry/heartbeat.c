@@ -32,7 +32,7 @@ bool heartbeat_broadcast_queued_heartbeats(struct node *n)
     f.heartbeats.heartbeats = buf_all(pending);
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         uint64_t id = replica_members(n)->members[i].id;
-        if (id != n->header.member_id && peers_protocol_version(n, id) >= peer_since(f.type))
+        if (id != n->header.member_id && peers_connected(n, id))
             peers_send(n, id, &f);
     }
     buf_shrink(pending, HEARTBEAT_BYTES);

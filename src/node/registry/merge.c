@@ -75,9 +75,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
      * retries of the merge would only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
-    /* Do a dry run before proposing. Below cluster version MACHINE_LEVEL_RESERVE, a quota or an
-     * alarm can refuse the merge, and does so only when the log entry is applied. Without the dry
-     * run, each retry would add a useless entry to the log. */
+    /* Do a dry run before proposing. A quota or an alarm refuses a merge only when the log entry is
+     * applied, so each retry would add a useless entry to the log. */
     if (request_check(&r, &n->turn) == ERR_OK && replica_dry_run(n, &r) == ERR_OK &&
         replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
@@ -196,17 +195,9 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct provisional *writes = registry_get_provisional_writes_at(n, now);
     buf_open(&ages, &n->alloc);
     provisional_encode_age_reply(writes, a->versions, &ages);
-    if (peers_protocol_version(n, to) >= peer_since(f.type)) {
-        f.arrivals_dated = (struct peer_arrivals_dated){ .asked_ms = a->asked_ms,
-                                                         .wall_ms = now.system_ms,
-                                                         .behind = behind,
-                                                         .ages = buf_all(&ages) };
-    } else {
-        f.type = PEER_ARRIVALS;
-        f.arrivals = (struct peer_arrivals){ .asked_ms = a->asked_ms,
-                                             .behind = behind,
-                                             .ages = buf_all(&ages) };
-    }
+    f.arrivals_dated = (struct peer_arrivals_dated){
+        .asked_ms = a->asked_ms, .wall_ms = now.system_ms, .behind = behind, .ages = buf_all(&ages)
+    };
     registry_send_to_peer(n, to, &f);
     buf_close(&ages);
 }

@@ -22,7 +22,7 @@ static struct partition *state(const struct node *n)
 
 bool registry_supports_writes_without_quorum(const struct node *n)
 {
-    return !replica_members(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
+    return !replica_members(n)->alone;
 }
 
 bool registry_is_provisional(const struct node *n)
@@ -95,8 +95,7 @@ struct partition_peer *registry_recovery_state(struct node *n, uint64_t member_i
 
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f)
 {
-    if (peers_protocol_version(n, id) >= peer_since(f->type) &&
-        peers_queued_bytes(n, id) < QUEUE_BYTES)
+    if (peers_connected(n, id) && peers_queued_bytes(n, id) < QUEUE_BYTES)
         peers_send(n, id, f);
     node_schedule_immediate_loop_iteration(n);
 }

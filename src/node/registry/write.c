@@ -199,7 +199,6 @@ static void add_to_journal(struct registry_work *w)
     struct provisional_origin origin = { .author = w->request->user,
                                          .accepted_ms = w->accepted_ms,
                                          .stamp = w->stamp,
-                                         .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential = credential_encode_id(w->call) };
     /* Record that the quorum was missing at this time. This may be our only sign of a short
      * partition, because the member can keep its leader throughout.

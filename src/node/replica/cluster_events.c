@@ -6,7 +6,7 @@
 static void propose_event(struct node *n, struct request *r)
 {
     r->type = REQUEST_TELL;
-    if (n->machine.level >= MACHINE_LEVEL_JOURNAL && replica_propose(n, r, NULL, 0) != ERR_OK)
+    if (replica_propose(n, r, NULL, 0) != ERR_OK)
         slog(SLOG_WARN,
              "dropped a timeline event: there is no leader, or this member is overloaded", "%s",
              "");
@@ -42,8 +42,7 @@ void cluster_add_journal_event_if_restored(struct node *n)
     char revision[48];
     uint64_t id = n->header.cluster_id;
     struct request event = { .tell = { .what = JOURNAL_RESTORE, .cluster = id } };
-    if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
-        journal_get_cluster_id(n->machine.journal) == id)
+    if (!replica_is_caught_up_leader(n) || journal_get_cluster_id(n->machine.journal) == id)
         return;
     /* The restore has skipped revisions, so this is not the backup's. */
     snprintf(revision, sizeof(revision), "continues at revision %lld",

@@ -1,8 +1,13 @@
-/* Raises the cluster version once the last member has been upgraded (machine.h).
+/* Raises the cluster version (machine.h).
  *
  * The leader has negotiated a peer protocol version with every member, and the cluster version is
- * the minimum of those. A disconnected member could come back with any release, so the leader waits
- * for it. A member that has applied a cluster version refuses connections from older releases
+ * the minimum of those. A disconnected member could come back with an older release, so the leader
+ * waits for it, except in two cases:
+ * - Below the floor, it raises the version to the floor at once. Older peers are refused anyway.
+ * - A new cluster starts at the version of the founders that are connected. One that comes later
+ *   with an older release has no data to lose, and is told to upgrade.
+ *
+ * A member that has applied a cluster version refuses connections from older releases
  * (peers_raise_min_version), and an older member that is already connected stops at that log
  * entry. */
 #include "node/replica/replica_int.h"
@@ -10,14 +15,15 @@
 #include "base/check.h"
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");
+_Static_assert(MACHINE_LEVEL_FLOOR <= PEER_VERSION_MIN, "every peer must know the floor");
 
 /* How long a starting member delays readiness while it waits for the cluster version to rise. It
  * may never rise: another member may stay down, or the leader may run with --hold-level. */
 enum { UPGRADE_WAIT_MS = 2000 };
 
-bool cluster_version_allows(const struct node *n, const struct request *r)
+bool replica_supports_version(uint64_t version)
 {
-    return request_since(r) <= n->machine.level;
+    return version >= MACHINE_LEVEL_FLOOR;
 }
 
 static unsigned local_max_version(const struct node *n)
@@ -26,7 +32,7 @@ static unsigned local_max_version(const struct node *n)
     return held && held < MACHINE_LEVEL ? (unsigned)held : MACHINE_LEVEL;
 }
 
-/* Returns the highest version that all members support, or 0 if a member is not connected. */
+/* Returns the highest version that all members support, or 0 if the leader must wait for one. */
 static unsigned common_version(const struct node *n)
 {
     unsigned least = local_max_version(n);
@@ -34,7 +40,7 @@ static unsigned common_version(const struct node *n)
         uint64_t id = n->state.replica->cluster.members[i].id;
         unsigned version =
             id == n->header.member_id ? MACHINE_LEVEL : peers_protocol_version(n, id);
-        if (version < least)
+        if (version < least && (version || !machine_is_new(&n->machine)))
             least = version;
     }
     return least;
@@ -45,12 +51,12 @@ void cluster_version_on_applied(struct node *n)
     slog(SLOG_INFO, "the cluster version was raised; older releases can no longer join",
          "cluster_level=%u", n->machine.level);
     cluster_version_refuse_older_peers(n);
+    n->state.replica->level_news = true; /* The floor may be only the first step. */
 }
 
 void cluster_version_refuse_older_peers(struct node *n)
 {
-    if (n->machine.level > MACHINE_LEVEL_FIRST)
-        peers_raise_min_version(n, n->machine.level);
+    peers_raise_min_version(n, n->machine.level);
 }
 
 bool replica_cluster_version_is_settled(const struct node *n)
@@ -88,7 +94,10 @@ void cluster_version_try_raise(struct node *n)
     struct request r = { .type = REQUEST_LEVEL,
                          .author = SPAN("level"),
                          .auth_revision = REQUEST_BY_NODE };
-    r.level = (uint8_t)common_version(n);
+    /* Old data always stops at the floor. From the first version straight to a later one, it would
+     * pass for the data of a new cluster, and miss its migrations. */
+    bool to_floor = !machine_supports(&n->machine, FEATURE_0_4) && !machine_is_new(&n->machine);
+    r.level = to_floor ? MACHINE_LEVEL_FLOOR : (uint8_t)common_version(n);
     if (r.level <= n->machine.level)
         return;
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)

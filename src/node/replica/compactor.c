@@ -98,8 +98,6 @@ const struct request *compactor_add_retention(const struct node *n, const struct
                                               struct request *out)
 {
     CHECK(r->type == REQUEST_COMPACT);
-    if (n->machine.level < MACHINE_LEVEL_KEEPS)
-        return r;
     *out = *r;
     out->compact.keep_versions = n->params.history_keep;
     out->compact.keep_days = replica_clock_is_trusted(n) ? n->params.history_keep_days : 0;
@@ -126,7 +124,7 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
 bool replica_compacts_automatically(const struct node *n)
 {
     if (!n->params.auto_compaction_retention[0])
-        return n->machine.first_level >= MACHINE_LEVEL_0_5 && !n->machine.was_imported;
+        return machine_began_with(&n->machine, FEATURE_0_5) && !n->machine.was_imported;
     return n->state.replica->compactor.keep_ms || n->state.replica->compactor.keep_revisions;
 }
 

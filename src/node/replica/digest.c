@@ -78,7 +78,7 @@ void digest_broadcast(struct node *n)
         return;
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
-        if (id != n->header.member_id && peers_protocol_version(n, id) >= peer_since(PEER_DIGEST))
+        if (id != n->header.member_id && peers_connected(n, id))
             peers_send(n, id, &f);
     }
 }

@@ -110,7 +110,7 @@ void forward_command_to_leader(struct node *n, struct span command, struct propo
     struct ask a = { .type = PEER_FORWARD, .proposal = p };
     uint64_t id = add_request(n, a), leader = n->state.replica->update.leader;
     struct peer_frame f = { .type = PEER_FORWARD, .forward = { id, command } };
-    if (p.planned && peers_protocol_version(n, leader) >= peer_since(PEER_FORWARD_PLANNED))
+    if (p.planned)
         f = (struct peer_frame){ .type = PEER_FORWARD_PLANNED,
                                  .forward_planned = { id, p.conflicts, command } };
     n->metrics.forwarded++;
@@ -198,7 +198,9 @@ static void serve_ready(struct node *n)
     size_t i = 0;
     while (i < f->batches.n && !transfer_is_loading_snapshot(n)) {
         struct read_batch b = f->batches.items[i];
-        if (!b.known || (b.readers.n && b.index > n->machine.applied_index)) {
+        bool behind =
+            b.index > n->machine.applied_index || !machine_supports(&n->machine, FEATURE_0_4);
+        if (!b.known || (b.readers.n && behind)) {
             i++;
             continue;
         }

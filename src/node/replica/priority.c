@@ -41,8 +41,7 @@ static void send_priority(struct node *n)
     struct peer_frame f = { .type = PEER_PRIORITY };
     f.priority.value = (uint64_t)n->params.leader_priority;
     if (f.priority.value && self && (self->votes & RAFT_VOTER) && !n->state.stopping && leader &&
-        member_health_is_fit_to_lead(n) &&
-        peers_protocol_version(n, leader) >= peer_since(PEER_PRIORITY))
+        member_health_is_fit_to_lead(n) && peers_connected(n, leader))
         peers_send(n, leader, &f);
 }
 

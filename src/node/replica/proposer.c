@@ -24,13 +24,11 @@ bool replica_has_applied_known_commit(const struct node *n)
     return known.at_ms && n->machine.applied_index >= known.index;
 }
 
-/* Checks that the cluster version supports the request. A new leader or lagging member may not have
- * applied the entry that raised the version, so it returns a retryable error. */
+/* Below the floor, only the raise may enter the log. It comes soon, so the error is retryable. */
 static enum err check_cluster_version(const struct node *n, const struct request *r)
 {
-    if (cluster_version_allows(n, r))
-        return ERR_OK;
-    return replica_has_applied_known_commit(n) ? ERR_LEVEL : ERR_NO_LEADER;
+    bool allowed = r->type == REQUEST_LEVEL || machine_supports(&n->machine, FEATURE_0_4);
+    return allowed ? ERR_OK : ERR_NO_LEADER;
 }
 
 static enum err check_regions(struct node *n, const struct request *r)
@@ -124,8 +122,7 @@ static void try_confirm(struct node *n, struct proposal *p)
 static struct request with_reserve_class(struct node *n, const struct request *r)
 {
     struct request copy = *r;
-    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? store_space_get_write_priority(n, r)
-                                                             : (struct request_reserve){ 0 };
+    copy.reserve = store_space_get_write_priority(n, r);
     return copy;
 }
 
@@ -241,9 +238,8 @@ static enum err check_forwarded(struct node *n, struct span command, struct requ
         e = n->state.replica->check_author(n, r);
     if (e == ERR_OK)
         e = check_regions(n, r);
-    /* The log does not show which writes are raw, so only the proposing member can classify them,
-     * provided that it knows how. */
-    r->plain = n->machine.level >= MACHINE_LEVEL_RESERVE;
+    /* The log does not show which writes are raw, so only their proposer can classify them. */
+    r->plain = true;
     return e == ERR_OK ? store_space_admit_write(n, r) : e;
 }
 
@@ -357,7 +353,7 @@ static bool needs_commit_record(const struct node *n)
 {
     const struct replica *r = n->state.replica;
     return n->machine.applied_index > r->stored_commit && !r->cluster.alone &&
-           n->machine.level >= MACHINE_LEVEL_PROVISIONAL && !transfer_is_installing_snapshot(n);
+           !transfer_is_installing_snapshot(n);
 }
 
 static void schedule_commit_record(struct node *n)
@@ -791,7 +787,8 @@ void proposer_expire_requests(struct node *n)
 
 bool replica_can_skip_read_index(struct node *n)
 {
-    if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone)
+    if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone ||
+        !machine_supports(&n->machine, FEATURE_0_4))
         return false;
     /* In a cluster of one, no client can have seen the effects of the large delete that is being
      * applied in steps, so the read can be ordered before that delete. */

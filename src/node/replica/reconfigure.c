@@ -111,14 +111,7 @@ static enum err build_with_added(struct node *n, struct reconfigure *x,
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;
     /* Add a new voter as RAFT_INVITED, which does not vote yet (raft.h). Otherwise a member that is
      * added but never started could make the cluster lose its quorum. */
-    bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
-    if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        /* The cluster version does not support RAFT_INVITED yet, so make the request retry until it
-         * does. The wait is short, because a standalone server raises its cluster version just
-         * after it starts. */
-        return ERR_CHANGE_PENDING;
-    unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
-    membership_builder_add(w, x->member, r->member.learner ? 0 : voter, &info);
+    membership_builder_add(w, x->member, r->member.learner ? 0 : RAFT_INVITED, &info);
     return ERR_OK;
 }
 
@@ -311,12 +304,6 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct member
         e = cluster_propose_members(n, base, w->members, w->n, p);
     } else if (!forward_can_reach_leader(n)) {
         e = ERR_NO_LEADER;
-    } else if (peers_protocol_version(n, n->state.replica->update.leader) <
-                   MACHINE_LEVEL_RECONFIGURE &&
-               reconfigure_check_quorum(n, w->members, w->n) != ERR_OK) {
-        /* The new membership would have no quorum. Refuse it here, on the follower, because the
-         * leader runs an older release that does not check this. */
-        e = ERR_UNHEALTHY;
     } else {
         struct buf b;
         buf_open(&b, &n->alloc);
@@ -336,10 +323,6 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
     if (n->state.replica->update.role != RAFT_LEADER)
         return n->state.replica->update.leader ? ERR_NOT_LEADER : ERR_NO_LEADER;
-    /* Refuse to cancel while members of an older release may be present. After a cancelled removal,
-     * they could keep rejecting connections from the member that was to be removed. */
-    if (n->machine.level < MACHINE_LEVEL_RECONFIGURE)
-        return ERR_LEVEL;
     if (!before)
         return ERR_CHANGE_NONE;
     if (x->waiter.dry_run)

@@ -417,7 +417,6 @@ void leasing_process_renewal(struct node *n, struct renewal r);
 
 /* ---- cluster_version.c ---- */
 
-bool cluster_version_allows(const struct node *n, const struct request *r);
 /* Refuses peers that do not support the current cluster version. */
 void cluster_version_refuse_older_peers(struct node *n);
 void cluster_version_on_applied(struct node *n);

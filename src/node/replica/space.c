@@ -20,8 +20,7 @@ bool replica_is_out_of_disk_or_memory(const struct node *n)
 static bool defers_to_leader(const struct node *n)
 {
     const struct space *s = space_of(n);
-    return !s->store_full && !s->log_blocked && replica_leader_id(n) && !replica_is_leader(n) &&
-           n->machine.level >= MACHINE_LEVEL_VITALS;
+    return !s->store_full && !s->log_blocked && replica_leader_id(n) && !replica_is_leader(n);
 }
 
 /* True if this member refuses writes for lack of space.

@@ -110,10 +110,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
-    /* Older releases cannot append to a log with small segments. So use small segments only on a
-     * standalone server, which moves to the newest cluster version at once and will not go back to
-     * an older release. Do not use them if `hold_level` keeps the server at an older version. */
-    bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
+    /* A standalone server is often a short-lived one, so its log starts with small segments. */
+    bool small = !n->params.join[0] && !n->params.initial_cluster[0];
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,
                                  .member = member,
@@ -127,6 +125,13 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = storage_member_id(r->storage);
     r->incarnation = storage_data_dir_id(r->storage);
     return true;
+}
+
+static bool check_hold_level(const struct node *n)
+{
+    return !n->params.hold_level || replica_supports_version((uint64_t)n->params.hold_level) ||
+           slog_failure("hold-level", "this release cannot hold a cluster version below 32: remove "
+                                      "the option, or set it to 32");
 }
 
 /* Handles --auto-join: opens the data directory, or starts joining if this member has no ID yet. If
@@ -217,7 +222,7 @@ enum replica_start_result replica_load_data_dir_or_require_join(struct node *n)
     struct buf infos;
     size_t count;
     buf_open(&infos, &n->alloc);
-    bool good = establish_identity(n, members, &count, &infos);
+    bool good = check_hold_level(n) && establish_identity(n, members, &count, &infos);
     bool must_join = good && !r->storage;
     good = good && (must_join || recovery_load_data_dir(n, members, count));
     buf_close(&infos);

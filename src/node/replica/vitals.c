@@ -22,11 +22,6 @@ static struct vitals *vitals_of(const struct node *n)
     return &n->state.replica->vitals;
 }
 
-static bool can_be_queried(const struct node *n, uint64_t id)
-{
-    return peers_protocol_version(n, id) >= peer_since(PEER_VITALS_ASK);
-}
-
 static bool is_other_voter(const struct node *n, const struct member *m)
 {
     return m->id != n->header.member_id && (m->votes & RAFT_VOTER);
@@ -44,7 +39,7 @@ static const struct member_vitals *answer_of(const struct node *n, uint64_t id, 
 
 bool replica_is_member_responsive(const struct node *n, uint64_t id)
 {
-    return peers_connected(n, id) && (!can_be_queried(n, id) || answer_of(n, id, FITNESS_VALID_MS));
+    return peers_connected(n, id) && answer_of(n, id, FITNESS_VALID_MS);
 }
 
 bool replica_is_follower_recently_active(const struct node *n, uint64_t id)
@@ -98,9 +93,7 @@ static void log_clock_state(struct node *n, int64_t own_base_ms)
     s->logged = state;
 }
 
-/* Decides by majority whether this member's wall clock is trusted. Members that may run an older
- * release do not report their clocks, and are left out of the vote. Otherwise time-based work could
- * pause during an upgrade for lack of a majority. */
+/* Decides by majority whether this member's wall clock is trusted. */
 static void vote_on_clock(struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
@@ -116,8 +109,7 @@ static void vote_on_clock(struct node *n)
         const struct member_vitals *v = answer_of(n, m->id, CLOCK_MEMORY_MS);
         if (v)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
-        poll.electorate +=
-            v || can_be_queried(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
+        poll.electorate++;
     }
     clock_compare_with_majority(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
@@ -223,16 +215,12 @@ int64_t member_health_quorum_free_bytes(const struct node *n)
     return sorted[voters / 2];
 }
 
-/* Returns how suitable a member is as the leader (enum fitness). A member of an older release does
- * not report its fitness, and is treated as UNFIT_DISK_LOW. It therefore gets the leadership only
- * if the current leader is in a worse state, such as running out of log space. */
+/* Returns how suitable a member is as the leader (enum fitness). */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
     if (!cluster_member_is_alive(n, id))
         return UNFIT_STALLED;
-    if (!can_be_queried(n, id))
-        return UNFIT_DISK_LOW;
     return v ? v->fitness : UNFIT_STALLED;
 }
 
@@ -303,7 +291,7 @@ static void query_member(struct node *n, uint64_t id)
 {
     struct peer_frame f = { .type = PEER_VITALS_ASK };
     f.vitals_ask.asked_ms = (uint64_t)loop_lasting_ms();
-    if (can_be_queried(n, id))
+    if (peers_connected(n, id))
         peers_send(n, id, &f);
 }
 
@@ -314,7 +302,7 @@ static void answer(struct node *n, uint64_t to, uint64_t requested_ms)
                                      .wall_ms = loop_wall_now_ms(),
                                      .fitness = (uint8_t)own_fitness(n),
                                      .disk_low = n->state.replica->space.disk_low };
-    if (can_be_queried(n, to))
+    if (peers_connected(n, to))
         peers_send(n, to, &f);
 }
 

@@ -236,13 +236,13 @@ void write_turn_send_start_or_end_frame(struct node *n)
             /* The leader itself has the write turn, so there is no peer to notify. Request another
              * loop iteration to check whether the turn can already end. */
             node_schedule_immediate_loop_iteration(n);
-        else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
+        else if (peers_connected(n, t->member))
             peers_send(n, t->member, &f);
     }
     if (t->granted_by && n->machine.applied_index >= t->granted_index && !t->awaits_retry &&
         !has_pending_contended_write(r)) {
         struct peer_frame f = { .type = PEER_TURN_END, .turn_end = { t->granted_index } };
-        if (peers_protocol_version(n, t->granted_by) >= peer_since(PEER_TURN_END))
+        if (peers_connected(n, t->granted_by))
             peers_send(n, t->granted_by, &f);
         t->granted_by = 0;
     }

@@ -58,12 +58,6 @@ static void send_on(struct replication *r, struct region_conn *l, const struct r
     buf_shrink(&r->frame, KEEP_BYTES);
 }
 
-static uint8_t newest_version(const struct replication *r)
-{
-    return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? REGION_PROTOCOL_VERSION
-                                                        : REGION_PROTOCOL_VERSION_MIN;
-}
-
 /* Returns the oldest replication protocol version that we accept from a peer. The minimum rises as
  * soon as an upgrade of the region table's format is proposed, because older regions cannot read
  * the new format. */
@@ -77,7 +71,7 @@ static uint8_t oldest_version(const struct replication *r)
 
 void region_channel_drop_if_outdated(const struct replication *r, struct region_channel *c)
 {
-    if (c->version < oldest_version(r) || c->offered < newest_version(r))
+    if (c->version < oldest_version(r))
         region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
 }
 
@@ -127,9 +121,8 @@ static void on_up(struct node *n, struct region_conn *l)
     if (!c)
         return;
     c->federation = region_federation_id(r);
-    c->offered = newest_version(r);
     struct region_frame_hello h = { .version_min = oldest_version(r),
-                                    .version_max = c->offered,
+                                    .version_max = REGION_PROTOCOL_VERSION,
                                     .federation = c->federation,
                                     .region = region_own_name(r),
                                     .wanted = span_text(c->name),
@@ -143,11 +136,10 @@ static enum region_refusal validate_hello(const struct replication *r,
 {
     const struct node *n = r->n;
     if (transfer_is_loading_snapshot(n) || n->state.stopping ||
+        !machine_supports(&n->machine, FEATURE_0_4) ||
         ((node_is_copy(n) || n->params.data_dir_is_copied) && h->cluster != n->header.cluster_id))
         return REGION_REFUSED_NOT_READY;
-    if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
-        return REGION_REFUSED_LEVEL;
-    if (h->version_min > newest_version(r) || h->version_max < oldest_version(r))
+    if (h->version_min > REGION_PROTOCOL_VERSION || h->version_max < oldest_version(r))
         return REGION_REFUSED_VERSION;
     if (!h->federation || (region_federation_id(r) && h->federation != region_federation_id(r)))
         return REGION_REFUSED_FEDERATION;
@@ -175,8 +167,8 @@ static void on_hello(struct replication *r, struct region_conn *l,
     c->federation = h->federation;
     c->member = span_equal(h->region, h->wanted) ? h->member : 0;
     region_channel_init_and_register(r, c, h->region);
-    c->offered = newest_version(r);
-    c->version = h->version_max < c->offered ? h->version_max : c->offered;
+    c->version =
+        h->version_max < REGION_PROTOCOL_VERSION ? h->version_max : REGION_PROTOCOL_VERSION;
     send_on(r, l, &(struct region_frame){ REGION_FRAME_WELCOME, .welcome = { c->version } });
     channel_up(r, c);
 }
@@ -190,12 +182,17 @@ static bool on_hello_reply(struct replication *r, struct remote_region *x,
         return true;
     }
     if (f->type != REGION_FRAME_WELCOME || f->welcome.version < REGION_PROTOCOL_VERSION_MIN ||
-        f->welcome.version > x->channel.offered)
+        f->welcome.version > REGION_PROTOCOL_VERSION)
         return false;
     x->channel.version = f->welcome.version;
     if (!x->channel.member)
         slog(SLOG_INFO, "connected to a region", "region=%s url=%s", x->channel.name,
              slog_quote(x->url));
+    if (!x->channel.member && x->channel.version < REGION_PROTOCOL_VERSION_CONFLICTS)
+        slog(SLOG_WARN,
+             "a region runs a release before 0.4: it replicates, but failover and recovery are "
+             "refused until it is upgraded",
+             "region=%s", x->channel.name);
     x->refusal = 0;
     x->error[0] = 0;
     channel_up(r, &x->channel);

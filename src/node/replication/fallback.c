@@ -75,7 +75,7 @@ void region_fallback_conn_receive_frame(struct replication *r, struct region_cha
     c->last_seen_ms = region_now_ms(r);
     if (!c->up &&
         (f->type != REGION_FRAME_WELCOME || f->welcome.version < REGION_PROTOCOL_VERSION_MIN ||
-         f->welcome.version > c->offered)) {
+         f->welcome.version > REGION_PROTOCOL_VERSION)) {
         region_conn_disconnect(c->line, "it refused the connection");
     } else if (!c->up) {
         region_conn_finish_handshake(c->line);

@@ -234,8 +234,8 @@ static bool is_low_on_space(const struct node *n)
 }
 
 /* Refuses a compaction if an unfinished anti-entropy run still needs the history. A member that is
- * low on space compacts anyway, so that it can keep accepting writes. From cluster version
- * MACHINE_LEVEL_RECOVERY on, the values that the run needs are also saved outside the history.
+ * low on space compacts anyway, so that it can keep accepting writes. The values that the run needs
+ * are also saved outside the history.
  *
  * This function sees a run only once the command that starts it has been applied. That is normally
  * enough, because a run proposes no writes before then. But a new leader may have unapplied entries

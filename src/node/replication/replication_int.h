@@ -47,7 +47,6 @@ struct region_channel {
      * member cannot serve (fallback.c). */
     bool is_fallback;
     uint8_t version; /* the protocol version that both ends agreed on */
-    uint8_t offered; /* the newest protocol version that this end offered */
     /* True if, according to its last heartbeat, the peer is not lagging and its writer ID is still
      * valid. */
     bool current;

@@ -73,8 +73,7 @@ static enum spool_read send_batch(struct replication *r, struct region_channel *
         replication_outbox_read_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_READY)
         return got;
-    /* An oversized record can exist only if it was written before the cluster version reached
-     * MACHINE_LEVEL_RECORD_BYTES. */
+    /* An oversized record can exist only if it was written below cluster version 10. */
     if (records.len > REGION_RECORD_BYTES_MAX) {
         slog(SLOG_WARN, "a record is too large to send; the region will catch up by comparison",
              "region=%s record=%llu bytes=%zu", c->name, (unsigned long long)next.number,

@@ -104,8 +104,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
     }
     if (region_is_home_of_any_prefix(r))
         EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
-    else if (!publishes && r->n->machine.level >= MACHINE_LEVEL_DRAINS &&
-             regions_proposed_table(regions))
+    else if (!publishes && regions_proposed_table(regions))
         EXPLAIN(t, "this region does not publish its services, because a change of the regions is "
                    "pending. Run the command again when that has finished or is withdrawn");
     region_task_finish(t, ERR_OK);
@@ -113,11 +112,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    struct region_command c = { .kind = REGION_DO_DRAIN,
-                                .flag = true,
-                                .number = r->n->machine.level >= MACHINE_LEVEL_DRAINS };
-    if (r->n->machine.level >= MACHINE_LEVEL_REPORTS)
-        c.number = 2;
+    struct region_command c = { .kind = REGION_DO_DRAIN, .flag = true, .number = 2 };
     if (region_task_fail_on_data_loss(r, t, region_own_name(r)))
         return;
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);

@@ -293,8 +293,6 @@ static enum err check_home(struct replication *r, const struct region_admin_task
 
 static enum err check_failover_mode(struct replication *r, const struct region_admin_task *task)
 {
-    if (r->n->machine.level < MACHINE_LEVEL_0_4)
-        return ERR_LEVEL;
     bool known =
         !task->region.len || region_find_index_by_name(region_active_table(r), task->region) >= 0;
     return known ? ERR_OK : ERR_REGION_UNKNOWN;

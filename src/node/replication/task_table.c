@@ -64,8 +64,7 @@ void region_propose_table_upgrade(struct replication *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
-    if (regions_all_confirmed_version(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_self_is_coordinator(regions, 1))
+    if (regions_all_confirmed_version(regions) || !regions_self_is_coordinator(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
@@ -128,10 +127,11 @@ static void change_withdrawn(struct replication *r, struct region_admin_task_run
 static void change_too_old(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
-    EXPLAIN(t,
-            "%.*s was not added: these regions need cluster version %d. Upgrade all its members, "
-            "then add it again",
-            SPAN_ARG(t->task.change.name), MACHINE_LEVEL_REGIONS);
+    EXPLAIN(
+        t,
+        "%.*s was not added: its release is too old for these regions. Upgrade all its members, "
+        "then add it again",
+        SPAN_ARG(t->task.change.name));
     region_task_finish(t, ERR_LEVEL);
 }
 
@@ -241,8 +241,7 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
     if (is_target(r, &t->task.change)) {
         region_task_schedule_next_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        bool founded =
-            t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_0_4;
+        bool founded = t->task.change.kind == REGION_CHANGE_FOUND;
         region_task_schedule_next_step(
             r, t, founded ? region_task_store_default_failover : region_task_await_all);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
@@ -451,8 +450,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
     if (c->kind == REGION_CHANGE_REMOVE && c->force)
         keep_pending_removals(r, t);
     t->epoch = region_current_table_epoch(r);
-    t->task.change.upgraded =
-        t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
+    t->task.change.upgraded = t->task.change.kind == REGION_CHANGE_FOUND;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
     region_task_schedule_next_step(r, t, region_task_on_table_result);
 }

@@ -193,8 +193,7 @@ void replicated_users_persist_last_sync_time(struct replication *r)
     struct txn t = { .arena = &n->turn };
     struct buf value;
     int64_t wall_ms = loop_wall_ms(n->loop) - users_age_ms(r);
-    if (n->machine.level < MACHINE_LEVEL_REGIONS || wall_ms < 0 || !replica_clock_is_trusted(n) ||
-        !must_store(r, wall_ms))
+    if (wall_ms < 0 || !replica_clock_is_trusted(n) || !must_store(r, wall_ms))
         return;
     buf_open(&value, &n->alloc);
     buf_whole(&value, wall_ms);

@@ -153,8 +153,7 @@ static bool may_write_resolved(struct node *n)
 {
     struct region_key_placement place =
         region_get_key_placement(n->machine.regions, resolved_prefix(n));
-    return n->machine.level >= MACHINE_LEVEL_CONFLICTS && place.group &&
-           place.may == REGION_WRITABLE;
+    return place.group && place.may == REGION_WRITABLE;
 }
 
 /* `marker` is the store key that marks a conflict on `key` as resolved. Returns true if every

@@ -304,8 +304,7 @@ static void plan_revocation(struct call *call)
     const struct machine *m = &call->node->machine;
     struct access_request *a = call->rest->access;
     bool depends_on_role = access_plan_revocation(a, m->auth, &call->arena);
-    bool is_last = m->level < MACHINE_LEVEL_AUTH_IF ||
-                   !call_may_retry(call, ++a->attempts, &a->first_attempt_ms);
+    bool is_last = !call_may_retry(call, ++a->attempts, &a->first_attempt_ms);
     a->goal.role_fingerprint =
         depends_on_role && !is_last ? auth_role_fingerprint(m->auth, a->name) : 0;
 }
@@ -318,7 +317,7 @@ static bool start_change(struct call *call, enum err *e)
         return false;
     if (a->verb == ACCESS_ROLE_REVOKE)
         plan_revocation(call);
-    if (a->verb == ACCESS_USER_SET && call->node->machine.level >= MACHINE_LEVEL_AUTH_IF)
+    if (a->verb == ACCESS_USER_SET)
         a->goal.user_must_exist = a->must_exist;
     if (a->verb == ACCESS_ROLE_SET && a->must_exist && !a->goal.n_taken)
         access_require_existing_role(&a->goal);

@@ -15,10 +15,8 @@ static void run(struct call_request *request)
     struct request *r = &call->rest->request;
     const char *detail = NULL;
     *r = (struct request){ .type = REQUEST_TXN, .auth_revision = REQUEST_BY_NODE };
-    enum err e = call->node->machine.level < MACHINE_LEVEL_0_4
-                     ? ERR_LEVEL
-                     : rest_run_directory_request(call->rest, call->node->machine.kv, request->user,
-                                                  &call->arena, request->context, &detail);
+    enum err e = rest_run_directory_request(call->rest, call->node->machine.kv, request->user,
+                                            &call->arena, request->context, &detail);
     call->rest->warning = e == ERR_OK ? NULL : detail;
     if (e != ERR_OK) {
         call_refuse(request, e);

@@ -67,7 +67,7 @@ static bool save_times(struct node *n)
     struct usage_table *own = config_get_flag_usage(n);
     struct buf batch;
     if (!usage_may_have_unsaved(own) || loop_now_ms(n->loop) < c->next_save_ms ||
-        n->machine.level < MACHINE_LEVEL_0_4 || !replica_leader_id(n) || !replica_is_caught_up(n))
+        !replica_leader_id(n) || !replica_is_caught_up(n))
         return false;
     buf_open(&batch, &n->alloc);
     usage_write_unsaved(own, n->machine.usage, &batch);
@@ -179,8 +179,7 @@ static void ask_members(struct gathering *g)
             continue;
         struct span name = m->info.name.len ? m->info.name : m->info.peer_url;
         g->members[g->n++] = (struct asked_member){ m->id, arena_copy(&call->arena, name), false };
-        g->waiting += peers_protocol_version(n, m->id) >= peer_since(PEER_USAGE_ASK) &&
-                      peers_send(n, m->id, &f);
+        g->waiting += peers_connected(n, m->id) && peers_send(n, m->id, &f);
     }
     buf_close(&names);
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = &g->request };
@@ -230,10 +229,7 @@ static void start_with_own_counts(struct node *n, struct flag_usage *u, struct a
     u->complete_since_ms = m->restored_ms > u->since_ms ? m->restored_ms : u->since_ms;
     if (journal_get_cluster_id(m->journal) != n->header.cluster_id)
         u->complete_since_ms = loop_wall_ms(n->loop); /* A restore is yet to be recorded. */
-    if (m->level < MACHINE_LEVEL_0_4)
-        u->incomplete = "each member counts only its own until the cluster version is 32; upgrade "
-                        "all members";
-    else if (regions && regions->n_regions > 1)
+    if (regions && regions->n_regions > 1)
         u->incomplete = "each region counts only its own; compare the last use in all regions";
 }
 
@@ -246,7 +242,7 @@ void flag_usage_on_list_reply(struct call *call, const struct reply *reply)
     if (u && !u->tallies) {
         rest_name_listed_flags(call->rest, reply, &call->arena);
         start_with_own_counts(n, u, &call->arena);
-        asks_members = u->n && n->machine.level >= MACHINE_LEVEL_0_4 && replica_members(n)->n > 1;
+        asks_members = u->n && replica_members(n)->n > 1;
     }
     if (u)
         u->now_ms = loop_wall_ms(n->loop);

@@ -468,7 +468,7 @@ static void describe_batch(struct large *x)
                                .undoes = c->undoes };
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
-    x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
+    x->batch.without_now = !c->consent->now;
     x->batch.without_force = !c->consent->forced;
 }
 
@@ -514,10 +514,8 @@ static bool store(struct large *x)
     x->batch.head = now.head;
     batch_build_txn_to_create_batch(&x->batch, n->machine.kv, &n->turn, &txn);
     (void)draft_follow_batch(&x->batch, c, n->machine.kv, &n->turn, &txn);
-    if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
-        config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
-        config_txn_add_fence(&txn, &n->turn);
-    }
+    config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
+    config_txn_add_fence(&txn, &n->turn);
     return propose(x, &txn);
 }
 
@@ -651,12 +649,6 @@ void batch_handle_oversized_rest_write(struct call *call)
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
     throttle_exclude_request(n);
-    if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
-        call_refuse_http(call, ERR_LEVEL,
-                         "these changes need more than one transaction; upgrade all members "
-                         "first, or send fewer changes");
-        return;
-    }
     struct span user = user_name_for_fair_share_limit(call->rest->world);
     if (user_has_reached_fair_share(count_of_user(n->state.larges, user), n->state.larges->items.n,
                                     LARGE_MAX)) {

@@ -375,9 +375,7 @@ static void run(struct call_request *request)
     enum project_verb verb = c->asked->verb;
     c->change.creates = !project_load(c->machine->kv, c->asked->name, c->arena, &c->change.project);
     enum err e = ERR_PROJECT_NOT_FOUND;
-    if (verb >= PROJECT_PUT && c->machine->level < MACHINE_LEVEL_0_4)
-        e = ERR_LEVEL;
-    else if (!c->change.creates || verb == PROJECT_LIST || verb == PROJECT_PUT)
+    if (!c->change.creates || verb == PROJECT_LIST || verb == PROJECT_PUT)
         e = verbs[verb](c);
     if (e != ERR_OK)
         call_refuse(request, e);

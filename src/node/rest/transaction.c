@@ -77,7 +77,7 @@ static void validate_and_commit(struct call_request *request)
     struct call *call = request->call;
     struct request *r = &call->rest->request;
     const struct change_set *c = call->rest->change;
-    bool fenced = (c->gathers || c->given) && call->node->machine.level >= MACHINE_LEVEL_GUARDS;
+    bool fenced = c->gathers || c->given;
     if (fenced)
         config_txn_require_fence_key_unchanged(call->node->machine.kv, &r->txn, &call->arena);
     if (!call_validate_write(call))

@@ -27,10 +27,6 @@ static void run(struct call_request *request)
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     struct span key = ARENA_JOIN(&call->arena, keys_prefix(KEYS_DISABLED), a->name);
     struct buf value;
-    if (m->level < MACHINE_LEVEL_0_4) {
-        call_refuse(request, ERR_LEVEL);
-        return;
-    }
     d.disabled = a->disabled;
     /* The time never repeats, because it makes the user's old credentials differ from new ones. */
     int64_t now_ms = loop_wall_ms(call->node->loop);

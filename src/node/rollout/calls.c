@@ -133,18 +133,6 @@ static bool may_use_gate(const struct request_state *a, const struct rollout_gat
                call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
 }
 
-/* Under 0.2, whoever could roll a key out could name a hook, so keys of that time keep this rule.
- * It does not extend to queries, which would reveal every metric. */
-static bool may_name_any_hook(const struct machine *m, const struct rollout_plan *p)
-{
-    for (size_t i = 0; i < p->n_changes; i++) {
-        const struct kv_version *v = kv_get(m->kv, p->changes[i].key, 0);
-        if (v && machine_is_legacy(m, kv_create_revision(v)))
-            return true;
-    }
-    return false;
-}
-
 /* Checks that the caller is allowed to use the gates that it has specified. A gate that is required
  * by a guard needs no permission. Returns false after responding with an error. */
 static bool authorize_gates(struct request_state *a)
@@ -153,8 +141,7 @@ static bool authorize_gates(struct request_state *a)
     struct arena *arena = &a->call->arena;
     for (size_t i = s->n_guard_gates; i < s->rollout.plan.n_gates; i++) {
         const struct rollout_gate *g = &s->rollout.plan.gates[i];
-        if (may_use_gate(a, g) || (g->kind == ROLLOUT_HOOK &&
-                                   may_name_any_hook(&a->call->node->machine, &s->rollout.plan)))
+        if (may_use_gate(a, g))
             continue;
         struct span key = gate_permission_key(g, arena);
         return reject(
@@ -174,7 +161,6 @@ static bool validate_start(struct request_state *a)
     struct http_answer out;
     struct change_outcome o;
     s->set->world = call->rest->world;
-    s->wave_limits = call->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     rollout_validate_start_request(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
         rest_respond_unwritten_change(call->rest, &o, call->node->machine.kv, &call->arena, &out);
@@ -186,8 +172,6 @@ static bool validate_start(struct request_state *a)
     if (s->rollout.plan.reporters && !a->request.user.len)
         return reject(a, ERR_ROLLOUT_INVALID,
                       "reporters are users, so they require authentication, which is off");
-    if (call->node->machine.level < MACHINE_LEVEL_GUARDED_WAVES)
-        s->rollout.plan.n_environments = 0;
     return true;
 }
 
@@ -348,12 +332,9 @@ static void fix_waves(void *context)
 
 static void start(struct request_state *a)
 {
-    /* Refresh the call's view of the state, because the cluster version may have risen while the
-     * call waited. */
+    /* Refresh the call's view of the state, which may have changed while the call waited. */
     call_prepare_rest(a->call);
-    if (!a->call->rest->world->rollouts)
-        reject(a, ERR_LEVEL, NULL);
-    else if (a->request.user.len > CONFIG_AUTHOR_MAX)
+    if (a->request.user.len > CONFIG_AUTHOR_MAX)
         reject(a, ERR_AUTHOR_LONG, NULL);
     else if (validate_start(a))
         count_clients(a);

@@ -36,8 +36,7 @@ static void request_page(struct client_census *c, struct queried_member *m, stru
     f.census.rollout = (uint64_t)c->rollout;
     f.census.plan = c->plan;
     f.census.after = after;
-    m->awaited = peers_protocol_version(c->node, m->id) >= peer_since(PEER_CENSUS) &&
-                 peers_send(c->node, m->id, &f);
+    m->awaited = peers_connected(c->node, m->id) && peers_send(c->node, m->id, &f);
 }
 
 static void count_own(struct client_census *c)
@@ -102,7 +101,6 @@ struct client_census *client_census_open(struct node *n, int64_t rollout_id, str
                                  .done = done,
                                  .context = context };
     all->censuses = c;
-    c->clients.limits = n->machine.level >= MACHINE_LEVEL_WAVE_LIMITS;
     arena_open(&c->arena, &n->alloc);
     buf_open(&c->cursor, &n->alloc);
     c->plan = arena_copy(&c->arena, plan);

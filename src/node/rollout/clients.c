@@ -23,8 +23,7 @@ struct client_scan {
     struct reference_filter filter;
     struct buf *out;
     int64_t now_ms;
-    bool tracks;    /* the cluster version supports tracking individual client processes */
-    bool lifetimes; /* it supports ROLLOUT_HAS_LIFETIME */
+    bool lifetimes; /* the cluster supports ROLLOUT_HAS_LIFETIME */
     bool undone;    /* the rollout was rolled back, and ROLLOUT_DELIVERED marks who still runs it */
     bool polls;     /* the table of polling clients is being visited */
     /* State of the client whose subscriptions are being visited. */
@@ -167,7 +166,7 @@ static void evaluate_health(struct client_scan *x)
         return;
     const struct catalog_instance *i =
         catalog ? catalog_find_instance_by_key(catalog, &place) : NULL;
-    if (x->tracks && i && i->n_checks && i->own != CATALOG_CRITICAL)
+    if (i && i->n_checks && i->own != CATALOG_CRITICAL)
         c->flags |= ROLLOUT_HEALTHY;
     if (!(c->flags & ROLLOUT_DELIVERED))
         return;
@@ -200,7 +199,7 @@ static bool has_remote_gate(const struct rollout_plan *p)
 static bool is_recent_departure(const struct client_scan *x)
 {
     const struct rollout_client *c = &x->client;
-    if (!x->tracks || !x->rollout || x->since_ms < x->rollout->started_ms)
+    if (!x->rollout || x->since_ms < x->rollout->started_ms)
         return false;
     return (c->flags & ROLLOUT_IS_UNIT) && c->flags & (ROLLOUT_LEFT | ROLLOUT_DELIVERED);
 }
@@ -234,7 +233,7 @@ static void finish_client(struct client_scan *x)
         return;
     }
     bool acked = x->speaks && c->flags & ROLLOUT_DELIVERED && !x->behind;
-    if (gone ? acked : x->tracks || c->flags & ROLLOUT_DELIVERED)
+    if (!gone || acked)
         evaluate_health(x);
     if (gone && !(c->flags & ROLLOUT_CRITICAL))
         c->flags &= ~(uint32_t)(ROLLOUT_REGISTERED | ROLLOUT_HEALTH_UNKNOWN);
@@ -303,8 +302,7 @@ static void begin_client(struct client_scan *x, const struct delivery_row *row)
                                                                             : ROLLOUT_UNCOUNTED) |
             (x->plan.n_environments ? ROLLOUT_UNGUARDED : 0U),
     };
-    if (x->tracks)
-        identify_process(x, row);
+    identify_process(x, row);
     x->since_ms = row->since_ms;
     x->concerned = x->of_flags = true;
     x->speaks = x->behind = false;
@@ -336,11 +334,10 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
 
 /* True if the census includes the clients of `user`. Normally it includes only the users from whom
  * the rollout accepts reports. Before the rollout starts, it includes all clients so that their
- * labels can be validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
+ * labels can be validated. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
-    return x->undone || rollout_accepts_reports_from(&x->plan, user) ||
-           (!x->rollout && x->node->machine.level >= MACHINE_LEVEL_WAVE_LIMITS);
+    return x->undone || rollout_accepts_reports_from(&x->plan, user) || !x->rollout;
 }
 
 /* True if the last revision that the client has applied gave it the values of the rollout, which
@@ -448,7 +445,6 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
         .node = n, .kv = n->machine.kv, .region = regions_local_name(n->machine.regions), .out = out
     };
     x.now_ms = loop_wall_ms(n->loop);
-    x.tracks = n->machine.level >= MACHINE_LEVEL_ROSTER;
     x.lifetimes = machine_supports(&n->machine, FEATURE_0_5);
     /* The scan covers two tables of clients: first the subscribers, then the polling clients. The
      * cursor's first byte says which table it is in. */
@@ -468,7 +464,7 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
     bool more = valid && !x.polls &&
                 delivery_rows(subscription_get_delivery_table(n), &at, CENSUS_PAGE, visit, &x);
     finish_client(&x);
-    if (valid && !more && x.tracks) {
+    if (valid && !more) {
         at = x.polls ? at : (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };
         x.polls = true;
         more = delivery_rows(subscription_get_poller_table(n), &at, CENSUS_PAGE, visit, &x);

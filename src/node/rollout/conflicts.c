@@ -9,7 +9,7 @@
  * Whether it does so depends on the rollout's current state:
  * - If the rollout is still running, it gets the old home's final state, "undone" or "done".
  * - If the rollout is "undone" and the old home wrote "done", it becomes "done" only if at least
- *   one of its new values is in effect. From cluster version 32 on, the rollback has usually undone
+ *   one of its new values is in effect. The rollback has usually undone
  *   them (core/region/access/stop.c). */
 #include "core/region/region.h"
 #include "node/rollout/rollout_int.h"

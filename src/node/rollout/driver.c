@@ -193,9 +193,6 @@ static void on_census_done(void *context)
     struct rollout_inputs f = { .census = client_census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop),
-                                .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
-                                .trials = n->machine.level >= MACHINE_LEVEL_0_4,
-                                .survives_drain = n->machine.level >= MACHINE_LEVEL_REPORTS,
                                 .region = regions_local_name(n->machine.regions) };
     struct rollout_state next;
     if (r && !d->home) {

@@ -63,7 +63,7 @@ bool routing_reject_if_outdated(struct routing_call_state *x, struct span region
     struct jdoc_fault fault;
     if (!forward_step_succeeded(x) ||
         jdoc_read_large(x->answer->body, &x->call->arena, &status, &fault) != ERR_OK ||
-        jdoc_get_uint(status, "level", 0) >= MACHINE_LEVEL_0_4)
+        replica_supports_version(jdoc_get_uint(status, "level", 0)))
         return false;
     reject_outdated(x->call, region);
     return true;
@@ -361,8 +361,6 @@ static void dispatch(struct call *call)
     bool here = span_equal(actor, regions_local_name(n->machine.regions));
     if (!here && region_find_index_by_name(regions_current_table(n->machine.regions), actor) < 0)
         routing_reject_call(call, ERR_REGION_UNKNOWN, "region %.*s", TEXT(actor));
-    else if (a->verb >= REGIONS_FAILOVER && n->machine.level < MACHINE_LEVEL_0_4)
-        reject_outdated(call, regions_local_name(n->machine.regions));
     else if (call->waiter.dry_run && a->verb >= REGIONS_FAILOVER)
         call_answer_dry_run(call, "the plan, which ?dry_run=true returns", NULL);
     else if (call->waiter.dry_run)

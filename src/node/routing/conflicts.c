@@ -97,7 +97,7 @@ static bool takes_operations(const struct regions *regions, struct span key)
 /* True if the conflict is restored as a writer's total in a counter, which is always safe. */
 static bool restores_total(const struct machine *m, const struct region_conflict *c)
 {
-    return c->total.serial && m->level >= MACHINE_LEVEL_0_4 && takes_operations(m->regions, c->key);
+    return c->total.serial && takes_operations(m->regions, c->key);
 }
 
 /* True if the key still holds the write that won the conflict. If the winner was a deletion, its

@@ -20,10 +20,9 @@
 /* Request headers that name the user and the token owner whose rate limits apply to a write. */
 #define RATE_USER_HEADER "x-confman-rate-user"
 #define RATE_OWNER_HEADER "x-confman-rate-owner"
-/* Request header with the number of times that a write's compares have failed. Older releases
- * ignore it. */
+/* Request header with the number of times that a write's compares have failed. */
 #define CONFLICTS_HEADER "x-confman-conflicts"
-/* Request header with the reason for the audit log. Older releases ignore it. */
+/* Request header with the reason for the audit log. */
 #define REASON_HEADER "x-confman-reason"
 
 struct span routing_encode_write_as_command(struct call *call, const struct request *r)

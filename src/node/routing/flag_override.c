@@ -89,8 +89,7 @@ bool flag_override_try_kill_switch(struct routing_call_state *routing)
     struct rest_call *rest = call->rest;
     if (!rest || !routing->go_on || routing->reads || call->from->relayed ||
         call_requires_global_quorum(call) || rest->consistency == CONSISTENCY_HOME ||
-        call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !rest_request_only_disables_flags(rest, &n->turn))
+        call->consistency == CONSISTENCY_HOME || !rest_request_only_disables_flags(rest, &n->turn))
         return false;
     /* Refuse on a standby cluster. It might never pass the change on to the home region, and the
      * flag would stay on there. */
@@ -235,8 +234,7 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
 static struct span with_off_variant(struct node *n, const struct kv_version *flag,
                                     const struct kv_version *override)
 {
-    bool serves = n->machine.level >= MACHINE_LEVEL_0_4 &&
-                  flagset_serves_off_variant(kv_value(override), &n->turn);
+    bool serves = flagset_serves_off_variant(kv_value(override), &n->turn);
     return serves ? flagset_switch_off(kv_value(flag), &n->turn) : SPAN_NONE;
 }
 
@@ -417,7 +415,7 @@ void flag_overrides_reconcile(struct node *n)
             loop_now_ms(n->loop) >= f->deliveries.items[i]->retry_ms)
             forget_delivery(n, i);
     if (!replica_is_caught_up_leader(n) || !cluster_can_serve_reads(n) || n->state.stopping ||
-        !n->machine.regions || n->machine.level < MACHINE_LEVEL_REGIONS)
+        !n->machine.regions)
         return;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);
     struct kv_range_result all = rollout_list_local_flag_overrides(n->machine.kv, 0, &n->turn);

@@ -19,7 +19,7 @@ enum { HEADERS_MAX = 256 }; /* per request */
  * METHOD_CANCEL sends that ID as its body. */
 #define QUERY_HEADER "x-confman-query"
 #define METHOD_CANCEL "CANCEL"
-/* Identifies the caller's credential, without its secret. Older releases ignore this header. */
+/* Identifies the caller's credential, without its secret. */
 #define CREDENTIAL_HEADER "x-confman-credential"
 
 static void put_header(struct buf *out, struct span name, struct span value)
@@ -119,7 +119,7 @@ static void ignore_answer(void *context, enum err e, const struct region_frame_a
 }
 
 /* Asks the other region to end a blocking query whose client has left. Otherwise the query would
- * occupy a slot there until its wait ends. An older release responds with 404. */
+ * occupy a slot there until its wait ends. */
 static void send_cancellation(const struct routing_call_state *x)
 {
     struct node *n = x->call->node;

@@ -411,15 +411,13 @@ enum err seal_rotate_root_key(struct call *call)
     return e;
 }
 
-/* No API rotates the ring of the CAs, so it gets a new key after each root key rotation. Older
- * releases read only its first key. */
+/* No API rotates the ring of the CAs, so it gets a new key after each root key rotation. */
 static void rotate_ca_ring(struct node *n, const struct key_ring *r, struct secret_keys *keys,
                            const uint8_t root[CIPHER_KEY])
 {
     uint8_t key[CIPHER_KEY];
     bool full = keys->n >= SECRET_KEYS_MAX;
-    if (full || n->machine.level < MACHINE_LEVEL_CA_RING ||
-        !machine_regions_have_version(&n->machine)) {
+    if (full || !machine_regions_have_version(&n->machine)) {
         slog(SLOG_WARN, "the key that encrypts CA keys was not rotated", "reason=%s",
              slog_quote(full ? "too many versions" : "the upgrade is not complete"));
         return;

@@ -50,8 +50,6 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
     if (a->to_file)
         return migrate_to_file(call, detail);
     enum secret_seal_type type = a->to_kms ? SECRET_SEAL_KMS : SECRET_SEAL_TRANSIT;
-    unsigned level =
-        a->recovery_key ? MACHINE_LEVEL_0_4 : seal_type_cluster_version(&call->node->params, type);
     if (!seal_type_is_configured(&call->node->params, type)) {
         *detail = a->to_kms ? "start the members with " KMS_SETTINGS " first"
                             : "start the members with seal-transit-address, seal-transit-key and "
@@ -59,8 +57,6 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
         return ERR_SEAL_KIND;
     }
     enum err e = seal_authorize_change(call);
-    if (e == ERR_OK && call->node->machine.level < level)
-        e = ERR_LEVEL;
     if (e != ERR_OK)
         return e;
     cipher_random(made, CIPHER_KEY);
@@ -84,8 +80,6 @@ enum err seal_rewrap(struct call *call, const char **detail)
     }
     if (e == ERR_OK)
         e = seal_authorize_change(call);
-    if (e == ERR_OK && n->machine.level < seal_type_cluster_version(&n->params, config.type))
-        e = ERR_LEVEL;
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
             return transit_encrypt_seal_key(call, config.type, s->keys[i]);

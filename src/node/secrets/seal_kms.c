@@ -16,13 +16,6 @@ static bool is_cloud(const struct params *p)
     return p->seal_aws_kms_key[0] || p->seal_azure_key[0];
 }
 
-unsigned seal_type_cluster_version(const struct params *p, enum secret_seal_type type)
-{
-    if (type != SECRET_SEAL_KMS)
-        return MACHINE_LEVEL_TRANSIT;
-    return is_cloud(p) ? MACHINE_LEVEL_0_4 : MACHINE_LEVEL_KMS;
-}
-
 bool seal_type_is_configured(const struct params *p, enum secret_seal_type type)
 {
     if (type == SECRET_SEAL_KMS)

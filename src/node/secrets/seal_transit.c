@@ -380,9 +380,7 @@ static bool choose_task(struct node *n, enum seal_task *task)
     t->own.type = n->params.seal_transit_address[0] ? SECRET_SEAL_TRANSIT : SECRET_SEAL_KMS;
     if (e == ERR_NOT_FOUND && !secrets_store_get(n, SPAN(SECRET_SEAL)) &&
         !n->params.seal_key_file[0] && replica_is_home_region_leader(n) &&
-        cluster_can_serve_reads(n) &&
-        (t->own.type != SECRET_SEAL_KMS ||
-         n->machine.level >= seal_type_cluster_version(&n->params, SECRET_SEAL_KMS))) {
+        cluster_can_serve_reads(n)) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
     }

@@ -347,19 +347,6 @@ static enum err apply_patch(struct node *n, const struct secret_ask *a, struct s
     return e;
 }
 
-/* Rejects numbers beyond 64 bits until all members support them. A member of an older release
- * cannot parse such a number and stops when it finds one in a secret. */
-static enum err check_compatibility(const struct node *n, struct span data)
-{
-    char why[JSONR_WHY_MAX];
-    json_t *value = NULL;
-    if (n->machine.level >= MACHINE_LEVEL_DIGITS)
-        return ERR_OK;
-    enum err e = jsonr_read(data, &value, why);
-    json_decref(value);
-    return e;
-}
-
 /* Adds a version. If keys are missing, the node first creates them and the request then
  * restarts. */
 static void put_secret(struct call *call, struct secret_work *w)
@@ -377,8 +364,6 @@ static void put_secret(struct call *call, struct secret_work *w)
     }
     if (e == ERR_OK && a->verb == SECRET_PATCH)
         e = apply_patch(n, a, w, &data);
-    if (e == ERR_OK)
-        e = check_compatibility(n, data);
     bool merged = data.data != a->data.data;
     bool refused =
         e == ERR_OK && !(secrets_check_rotation(call, data) && secrets_check_fields(call, data));

@@ -273,8 +273,6 @@ enum err transit_encrypt_seal_key(struct call *call, enum secret_seal_type type,
 
 /* ---- seal_kms.c: KMS jobs, which also use struct transit ---- */
 bool seal_type_is_configured(const struct params *p, enum secret_seal_type type);
-/* Returns the cluster version that a transit or KMS seal with these settings needs. */
-unsigned seal_type_cluster_version(const struct params *p, enum secret_seal_type type);
 #define KMS_SETTINGS "seal-aws-kms-key, seal-azure-key, seal-command or seal-pkcs11-module"
 /* Returns an error message, or NULL if the settings are valid. */
 const char *kms_validate_params(const struct params *p, struct arena *arena);

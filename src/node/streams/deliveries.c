@@ -15,8 +15,6 @@ _Static_assert((int)DELIVERY_PAGE_BYTES * 2 <= (int)PEER_ANSWER_MAX, "a page fit
 _Static_assert((int)AUTH_NAME_MAX <= (int)DELIVERY_USER_MAX, "a user's name fits");
 _Static_assert((int)RAFT_MEMBERS_MAX <= (int)DELIVERY_PAGES_MAX, "a page of each member");
 
-enum { FILTER_CLUSTER_VERSION = 21 }; /* From this version on, a query can name its reader. */
-
 /* The state of one request. Allocated in the call's arena. */
 struct gathering {
     struct call_request request;
@@ -59,7 +57,6 @@ static void write_own_page(struct node *n, struct delivery_query q, struct buf *
 {
     struct page_filter filter = { .node = n };
     arena_open(&filter.scratch, &n->alloc);
-    q.with_secrets = n->machine.level >= MACHINE_LEVEL_OLD_SECRET;
     q.may_read_any = may_read_any;
     q.context = &filter;
     delivery_page_write(subscription_get_delivery_table(n), &q, out);
@@ -136,7 +133,7 @@ static void query_member(struct gathering *g, uint64_t id, struct span name, str
     delivery_query_write(g->call->rest->deliveries, &b);
     f.deliveries.id = g->id;
     f.deliveries.query = buf_all(&b);
-    if (peers_protocol_version(n, id) >= peer_since(PEER_DELIVERIES) && peers_send(n, id, &f))
+    if (peers_connected(n, id) && peers_send(n, id, &f))
         g->waiting++;
     buf_close(&b);
 }
@@ -151,8 +148,7 @@ static enum err describe(struct call_request *request)
     struct push_range keys = { g->resource.key, g->resource.range_end };
     g->resource.verb = CALL_READ;
     if (!g->id) {
-        bool filters = n->machine.level >= FILTER_CLUSTER_VERSION &&
-                       call_authorize_list_item(request, g->resource) == ERR_PERMISSION_DENIED;
+        bool filters = call_authorize_list_item(request, g->resource) == ERR_PERMISSION_DENIED;
         q->reader = filters ? arena_copy(&g->call->arena, request->user) : SPAN_NONE;
     }
     if (q->reader.len && may_read_within(n, q->reader, keys, &n->turn))
@@ -180,8 +176,7 @@ static void run(struct call_request *request)
     g->timer = (struct loop_timer){ .callback = on_timeout, .context = g };
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     struct delivery_query *q = call->rest->deliveries;
-    q->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
-    q->with_restarts = n->machine.level >= MACHINE_LEVEL_0_4 || q->state == DELIVERY_NEEDS_RESTART;
+    q->with_users = true;
     q->with_waves = machine_supports(&n->machine, FEATURE_0_5);
     buf_open(&own, &n->alloc);
     write_own_page(n, *q, &own);

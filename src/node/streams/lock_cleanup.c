@@ -62,13 +62,8 @@ void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, 
     bool proposed = propose_deletion(n, c);
     c->next = all->cleanups;
     all->cleanups = c;
-    /* Give up on retrying the lock key's deletion in two cases:
-     * - Too many deletions are pending.
-     * - The cluster version is below MACHINE_LEVEL_LOCK_RETRY. An older member can give the lock to
-     *   a retried Lock call without rewriting the key, so a late deletion could release a held
-     *   lock. */
-    if (++all->n_cleanups > (size_t)n->params.lock_waiters_max ||
-        n->machine.level < MACHINE_LEVEL_LOCK_RETRY) {
+    /* Give up on retrying the lock key's deletion if too many are pending. */
+    if (++all->n_cleanups > (size_t)n->params.lock_waiters_max) {
         n->metrics.locks_left += !proposed;
         remove_cleanup(n, &all->cleanups);
     }

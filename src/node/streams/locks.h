@@ -58,7 +58,7 @@ void locks_resume_ready_waiters(struct node *n);
 
 /* Not retried: the client never received the lease's ID, so the lease expires after its TTL. */
 void lock_cleanup_revoke_lease(struct node *n, int64_t lease);
-/* Deletes compares[0].key if all compares (one or two) hold. From cluster version 27 on, up to
+/* Deletes compares[0].key if all compares (one or two) hold. Up to
  * --lock-waiters-max pending deletions are retried while their compares hold. */
 void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, size_t count);
 void lock_cleanup_tick(struct node *n);

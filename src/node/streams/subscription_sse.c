@@ -117,7 +117,7 @@ void sse_on_forwarded_post(struct node *n, uint64_t from, const struct peer_stre
         (struct peer_stream_result){ .id = post->id, .error = said.err, .pending = said.pending };
     if (said.detail && strlen(said.detail) <= PEER_TEXT_MAX)
         f.stream_result.detail = span_text(said.detail);
-    if (peers_protocol_version(n, from) >= peer_since(PEER_STREAM_RESULT))
+    if (peers_connected(n, from))
         peers_send(n, from, &f);
     arena_close(&scratch);
 }
@@ -182,10 +182,9 @@ static enum err begin_forward(struct call *call, uint64_t member, uint64_t numbe
     static const struct work_ops ops = { .gone = on_call_ended };
     struct node *n = call->node;
     struct map *forwarded = &n->state.streams->subscriptions->forwarded;
-    unsigned version = peers_protocol_version(n, member);
     /* A region's member checks a new subscription against its own state: see may_subscribe. */
     bool is_regional = call->regional && call->rest->push->ask == PUSH_SUBSCRIBE;
-    if (is_regional || (version && version < peer_since(PEER_STREAM_POST)))
+    if (is_regional)
         return ERR_STREAM_ELSEWHERE;
     if (authenticated_user(call).len > AUTH_NAME_MAX) /* a certificate's name, but no user's */
         return ERR_PERMISSION_DENIED;
@@ -199,7 +198,7 @@ static enum err begin_forward(struct call *call, uint64_t member, uint64_t numbe
     do
         f.stream_post.id = loop_random();
     while (map_get(forwarded, f.stream_post.id));
-    if (!version || !peers_send(n, member, &f))
+    if (!peers_send(n, member, &f))
         return ERR_UNHEALTHY;
     struct forwarded_post *post = ARENA_NEW(&call->arena, struct forwarded_post);
     *post = (struct forwarded_post){ .call = call,

@@ -35,8 +35,6 @@ struct summary {
     struct buf tail;
 };
 
-enum { SUMMARY_SINCE = 4 }; /* first PEER_VERSION that supports summary queries */
-
 /* ---- sending ---- */
 
 static void send_summary(struct summary_sub *u)
@@ -56,8 +54,6 @@ static void store_page(struct summary *y, size_t i, struct span bytes)
     struct delivery_page *page = &y->pages[i];
     if (delivery_page_read(arena_copy(&y->arena, bytes), &y->arena, page) != ERR_OK)
         return;
-    if (!page->mark) /* older builds send no hash, so hash their page instead */
-        page->mark = hash_bytes(bytes, 1);
     y->members[i].answered = true;
 }
 
@@ -101,13 +97,12 @@ static void poll_member(struct node *n, struct summary *y, const struct member *
         store_page(y, i, own);
         return;
     }
-    unsigned version = peers_protocol_version(n, m->id);
-    q.summary = version >= SUMMARY_SINCE;
+    q.summary = true;
     buf_open(&b, &n->alloc);
     delivery_query_write(&q, &b);
     f.deliveries.id = y->id;
     f.deliveries.query = buf_all(&b);
-    if (version >= peer_since(PEER_DELIVERIES) && peers_send(n, m->id, &f))
+    if (peers_connected(n, m->id) && peers_send(n, m->id, &f))
         y->waiting++;
     buf_close(&b);
 }
@@ -118,7 +113,6 @@ static void poll_all_members(struct node *n, struct summary *y)
     arena_reset(&y->arena);
     y->id = ++n->state.streams->gathering_id;
     y->n = y->waiting = 0;
-    y->asks.with_restarts = n->machine.level >= MACHINE_LEVEL_0_4;
     buf_open(&own, &n->alloc);
     delivery_page_write(n->state.streams->subscriptions->table, &y->asks, &own);
     for (size_t i = 0; i < replica_members(n)->n; i++)

@@ -40,49 +40,6 @@ static bool id_names_role(const char *id, const char *name)
            strcmp(id + BEARER_ROLE_RANDOM + 1, name) == 0;
 }
 
-static bool has_only(struct vault_work *w, json_t *record, const char *fields)
-{
-    const char *why;
-    return vault_autorelease(
-               w, vault_validate_and_convert_param_types(fields, record, w->arena, &why)) != NULL;
-}
-
-static bool save_binary(struct vault_work *w, const struct role *role)
-{
-    json_t *from = role->record, *ids = json_object_get(from, "secret_ids"), *id;
-    struct bearer_role r = { span_text(jsonr_get_string(from, "role_id")),
-                             vault_now_ms(w),
-                             jsonr_get_integer(from, "token_ttl") * 1000,
-                             jsonr_get_integer(from, "token_max_ttl") * 1000,
-                             jsonr_get_integer(from, "secret_id_ttl") * 1000,
-                             .secret_id_uses = jsonr_get_integer(from, "secret_id_num_uses") };
-    const char *hash;
-    struct buf b;
-    if (!id_names_role(jsonr_get_string(from, "role_id"), role->name) ||
-        !has_only(w, from,
-                  "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
-                  "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
-                  "token_type:s=default|service|default-service"))
-        return vault_require_cluster_version(w);
-    json_object_foreach(ids, hash, id)
-    {
-        if (r.n == BEARER_SECRET_IDS_MAX ||
-            !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
-            return vault_require_cluster_version(w);
-        r.ids[r.n] =
-            (struct bearer_secret_id){ { 0 },
-                                       span_text(jsonr_get_string(id, "secret_id_accessor")),
-                                       jsonr_get_integer(id, "created_ms"),
-                                       jsonr_get_integer(id, "expires_ms"),
-                                       jsonr_get_integer(id, "secret_id_num_uses") };
-        memcpy(r.ids[r.n++].hash, vault_decode_hex(w, span_text(hash)).data, BEARER_HASH);
-    }
-    buf_open(&b, w->arena->alloc);
-    bearer_role_write(&r, &b);
-    vault_txn_put(w, role->key, vault_move_buf_to_arena(w->arena, &b));
-    return true;
-}
-
 static struct role load_role(struct vault_work *w, const char *name)
 {
     struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, &w->mount), name),
@@ -132,8 +89,7 @@ const char *vault_approle_stored_name(struct vault_work *w, const struct vault_m
     const char *prefix = vault_mount_store_key_prefix(w, m), *found = NULL;
     char *key = VAULT_TEXT(w, "%s%s", prefix, name);
     /* An AppRole can stand for the user of its name, and users' names are case-sensitive. */
-    if (w->node->machine.level < MACHINE_LEVEL_0_4 || !name[0] || strlen(name) > BEARER_NAME_MAX ||
-        vault_store_get(w, key) ||
+    if (!name[0] || strlen(name) > BEARER_NAME_MAX || vault_store_get(w, key) ||
         (!strcmp(prefix, BEARER_ROLES) && auth_who(w->node->machine.auth, span_text(name))))
         return name;
     return count_spellings(w, key, strlen(prefix), &found) == 1 ? found + strlen(prefix) : name;
@@ -147,8 +103,7 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_cluster_version_supports_api(w) ? vault_save_record(w, r->key, r->record)
-                                                 : save_binary(w, r);
+    return vault_save_record(w, r->key, r->record);
 }
 
 static struct role load_if_has_id(struct vault_work *w, const char *name, const char *id)
@@ -270,8 +225,7 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
 /* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    if (vault_cluster_version_supports_api(w) &&
-        !vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
+    if (!vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
         vault_txn_require_unchanged(w, r->key);
         if (!id)
             vault_txn_delete(w, id_key(w, r, hash));
@@ -503,8 +457,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
             json_boolean(built_in && vault_token_has_root_access(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (vault_cluster_version_supports_api(w))
-        vault_note_deprecated_fields(w->route->fields, w->given, r.record);
+    vault_note_deprecated_fields(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
      * AppRole has its own policies, or if it is being imported. An import is recognized as a
      * request on the native API that sets "role_id". */
@@ -729,8 +682,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     s->role = VAULT_TEXT(w, "%s", r->name);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
-    if (vault_cluster_version_supports_api(w))
-        vault_set_number(id, "used_ms", vault_now_ms(w));
+    vault_set_number(id, "used_ms", vault_now_ms(w));
     return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }
 

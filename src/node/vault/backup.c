@@ -400,8 +400,7 @@ bool vault_handle_key_restore_request(struct vault_work *w)
     json_t *policy = json_object_get(vault_autorelease(w, backup), "policy");
     json_t *archive = json_object_get(json_object_get(backup, "archived_keys"), "keys");
     const char *name = w->names.name[0] ? w->names.name : jsonr_get_string(policy, "name");
-    if (!vault_require_cluster_version(w) || !vault_validate_name_syntax(w, name) ||
-        !vault_ensure_root_key(w) ||
+    if (!vault_validate_name_syntax(w, name) || !vault_ensure_root_key(w) ||
         !vault_key_load(w, VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, &w->mount), name),
                         &k))
         return false;

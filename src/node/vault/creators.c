@@ -87,7 +87,7 @@ struct bearer_token vault_find_ancestor_login_token(struct vault_work *w,
 
 struct span vault_encode_login_ancestor_of_token(struct vault_work *w, const struct bearer_token *t)
 {
-    if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
+    if (t->user.len || !t->chosen)
         return SPAN_NONE;
     struct bearer_token login = vault_find_ancestor_login_token(w, t),
                         stored = policy_identity(&login);
@@ -149,7 +149,7 @@ bool vault_token_has_deny_rule(struct node *n, const struct bearer_token *t)
 bool vault_token_record_roles(struct node *n, struct bearer_token *t, struct arena *arena)
 {
     const struct bearer_token user = { .user = t->user };
-    if (n->machine.level < MACHINE_LEVEL_TOKEN_ROLES || !t->user.len || t->wrapping)
+    if (!t->user.len || t->wrapping)
         return false;
     struct arena scratch;
     arena_open(&scratch, &n->alloc);

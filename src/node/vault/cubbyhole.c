@@ -61,7 +61,7 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
         return vault_check_err(w, ERR_AUTH_TOKEN);
     txn_require_unchanged(w->txn, w->node->machine.kv, h->key);
     vault_txn_put(w, place, crypt_entry(w, h, place, body_of(w), true));
-    return vault_require_cluster_version(w);
+    return true;
 }
 
 bool vault_handle_cubbyhole_request(struct vault_work *w)
@@ -98,8 +98,7 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {
-    if (!creator->user.len || !auth_enabled(w->node->machine.auth) ||
-        w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
+    if (!creator->user.len || !auth_enabled(w->node->machine.auth))
         return;
     t->user = creator->user;
     t->origin = client_token_origin(w->node, creator);

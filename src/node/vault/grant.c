@@ -6,29 +6,6 @@
 #include "node/vault/vault_int.h"
 #include "base/text.h"
 
-/* Maximum lifetime of a token that is issued during an upgrade. Until the upgrade ends, older
- * members cannot check whether the credential that created the token was revoked. */
-enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
-
-/* Clears t->origin, which identifies the credential that was used to obtain the token. This is
- * needed during an upgrade, because older members cannot read that field. The token still expires
- * when the credential does, but revoking the credential no longer revokes the token. To limit that
- * risk, the token's lifetime is capped at UNRECORDED_ORIGIN_TTL_MS.
- *
- * The cap does not apply to:
- * - a token that a root caller creates;
- * - a token that depends only on a password or a parent token. A periodic scan fills in its origin
- *   after the upgrade. */
-static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
-{
-    enum bearer_origin_kind kind = t->origin.kind;
-    if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
-        kind != BEARER_ORIGIN_PASSWORD && !vault_token_has_root_access(w, &w->caller.token))
-        t->max_ms = bearer_sooner(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
-    t->max_ms = bearer_sooner(t->max_ms, credential_expiry_ms(w->node, t));
-    t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
-}
-
 static bool check_batch(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->uses || t->period_ms)
@@ -41,8 +18,6 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
     int64_t end_ms = credential_expiry_ms(w->node, t);
     if (end_ms && end_ms <= t->created_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);
-    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
-        replace_origin_by_deadline(w, t);
     return true;
 }
 
@@ -52,8 +27,6 @@ static bool check_origin(struct vault_work *w, struct bearer_token *t)
 static void record_unknown_names(struct vault_work *w, struct bearer_token *t,
                                  struct span inherited)
 {
-    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
-        return;
     json_t *unknown = vault_autorelease(w, json_array()),
            *of_creator = vault_split_commas(w, inherited);
     for (struct span rest = t->policies; rest.len;) {
@@ -86,8 +59,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
         return false;
     /* Give the token an expiry time. The exception is a root token that has a parent token and no
      * TTL: it lasts as long as its parent. */
-    if (t->ttl_ms || max_ms || !t->parent.len || !vault_token_has_root_access(w, t) ||
-        !vault_cluster_version_supports_api(w)) {
+    if (t->ttl_ms || max_ms || !t->parent.len || !vault_token_has_root_access(w, t)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
                               : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
@@ -376,7 +348,7 @@ static bool check_create(struct vault_work *w)
     if (strlen(jsonr_get_string(w->in, "display_name")) > BEARER_NAME_MAX ||
         jsonr_get_integer(w->in, "ttl") > BEARER_TTL_MAX_S)
         return VAULT_BAD(w, "the name or the time to live is too long");
-    return !json_object_size(json_object_get(w->in, "meta")) || vault_require_cluster_version(w);
+    return true;
 }
 
 static bool wants_orphan(struct vault_work *w, json_t *role)

@@ -213,7 +213,7 @@ bool vault_handle_secrets_import_request(struct vault_work *w)
                          IMPORT_SECRETS_MAX);
     if (!seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
-    if (!vault_require_cluster_version(w) || (!dry && !ensure_namespace_key(w, &m)))
+    if (!dry && !ensure_namespace_key(w, &m))
         return false;
     vault_respond_data(w, json_object());
     json_object_foreach(secrets, path, given)

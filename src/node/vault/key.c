@@ -226,20 +226,10 @@ bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t ve
     return true;
 }
 
-/* Stores a transit key. Below cluster version 8, this works only for a plain AES key, because the
- * older format has no settings or separate key material. */
 bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
-    const char *why;
     struct buf b;
-    if (vault_cluster_version_supports_api(w))
-        k->versions.settings = vault_encode_json(w, k->settings);
-    else if (!vault_autorelease(w, vault_validate_and_convert_param_types(
-                                       w->node->machine.level < MACHINE_LEVEL_KEYS
-                                           ? "type:s=aes256-gcm96"
-                                           : "type:s=aes256-gcm96 deletion_allowed:b",
-                                       k->settings, w->arena, &why)))
-        return vault_require_cluster_version(w);
+    k->versions.settings = vault_encode_json(w, k->settings);
     k->versions.deletable = jsonr_get_bool(k->settings, "deletion_allowed");
     update_version_range(k);
     buf_open(&b, w->arena->alloc);
@@ -281,8 +271,6 @@ static void generate_pair(void *arguments, struct buf *out)
  * as its home, so each takes numbers from a range of its own (core/region/table/era.h). */
 static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 {
-    if (w->node->machine.level < MACHINE_LEVEL_ERAS)
-        return k->latest + 1;
     int64_t last = k->latest;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
     for (size_t i = 0; i < kept.n; i++)
@@ -386,7 +374,7 @@ bool vault_key_reserve_encryption_quota(struct vault_work *w, const struct vault
 {
     json_t *allowances = vault_state(w->node)->allowances;
     struct vault_reservation *r = &w->reservation;
-    if (k->type->family != CRYPTO_AEAD || !vault_cluster_version_supports_api(w))
+    if (k->type->family != CRYPTO_AEAD)
         return true;
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
@@ -520,8 +508,7 @@ static bool describe(struct vault_work *w, const struct vault_key *k)
 
 static bool delete_key(struct vault_work *w, const struct vault_key *k)
 {
-    bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
-                   w->node->machine.level < MACHINE_LEVEL_KEYS;
+    bool allowed = jsonr_get_bool(k->settings, "deletion_allowed");
     vault_txn_delete(w, k->at);
     key_archive_add_deletion_marker(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));

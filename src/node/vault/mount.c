@@ -96,8 +96,7 @@ static const struct mount_table *all_mounts(struct vault_work *w)
 
 static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
 {
-    return vault_cluster_version_supports_api(w) &&
-           mount_table_overrides_built_in_mount(vault_recorded_mounts(w), w->node->machine.kv, path,
+    return mount_table_overrides_built_in_mount(vault_recorded_mounts(w), w->node->machine.kv, path,
                                                 store, w->arena);
 }
 
@@ -441,13 +440,6 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
     from_record(w, path, record, &m);
     if (is_kv(&m))
         ensure_namespace(w, m.store);
-    /* During an upgrade, write no record for a new KV version 2 mount with default settings.
-     * Members of an older release do not know mount records, but they serve every secret namespace
-     * as such a mount, so creating the namespace is enough. */
-    if (!vault_cluster_version_supports_api(w) && w->route->op == VAULT_MOUNT &&
-        m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
-        vault_is_empty_value(json_object_get(w->in, "config")))
-        return true;
     if (mount_is_auth_path(path))
         vault_txn_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)),
                       span_text(m.store));
@@ -559,8 +551,6 @@ static bool enable(struct vault_work *w, const char *path)
         return VAULT_BAD(w, "backend type must be specified as a string");
     if (!k->engine || k->fixed || (k->engine >= VAULT_ENGINE_TOKEN) != mount_is_auth_path(path))
         return VAULT_BAD(w, "plugin not found in the catalog: %.100s", type);
-    if (k->engine == VAULT_ENGINE_DATABASE && w->node->machine.level < MACHINE_LEVEL_0_4)
-        return vault_check_err(w, ERR_LEVEL);
     if (!tuning)
         return VAULT_BAD(w, "config: %s", why);
     vault_set_string(record, "type", k->type);

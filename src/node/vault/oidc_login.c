@@ -26,7 +26,7 @@ static bool check_available(struct vault_work *w)
     if (!auth_enabled(w->node->machine.auth))
         return vault_check_err(w, ERR_AUTH_NOT_ENABLED);
     if (settings.login_url.len)
-        return vault_require_cluster_version(w);
+        return true;
     w->waits = oidc_await_discovery(w->call);
     return !w->waits && vault_check_err(w, ERR_OIDC_AWAY);
 }

@@ -33,7 +33,7 @@ static struct span text_of(struct vault_work *w, const char *name)
     const struct kv_version *v = find_stored(w, POLICIES, name);
     if (strcasecmp(name, "root") == 0)
         return SPAN("");
-    if (v && vault_cluster_version_supports_api(w))
+    if (v)
         return kv_value(v);
     return strcasecmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
@@ -205,7 +205,7 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
         vault_warn(w,
                    "A project has a role of this name. The policy grants nothing to its holders.");
     vault_txn_put(w, key, text);
-    return vault_require_cluster_version(w);
+    return true;
 }
 
 static void keep_deleted_policy(struct vault_work *w, const char *name, struct span text)

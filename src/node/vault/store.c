@@ -9,11 +9,6 @@ int64_t vault_now_ms(const struct vault_work *w)
     return loop_wall_ms(w->node->loop);
 }
 
-bool vault_cluster_version_supports_api(const struct vault_work *w)
-{
-    return w->node->machine.level >= VAULT_LEVEL;
-}
-
 /* ---- reading ---- */
 
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key)
@@ -94,8 +89,7 @@ void vault_free_autoreleased_json(struct vault_work *w)
 
 json_t *vault_read_record(struct vault_work *w, const char *key)
 {
-    const struct kv_version *v =
-        vault_cluster_version_supports_api(w) ? vault_store_get(w, key) : NULL;
+    const struct kv_version *v = vault_store_get(w, key);
     if (!v)
         return NULL;
     json_t *record =
@@ -175,7 +169,7 @@ bool vault_save_record(struct vault_work *w, const char *key, json_t *record)
         return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
     vault_txn_require_mount_enabled(w, &w->mount);
     vault_txn_put(w, key, text);
-    return vault_require_cluster_version(w);
+    return true;
 }
 
 void vault_txn_delete(struct vault_work *w, const char *key)

@@ -185,12 +185,7 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
     bool custom = h->text.len > 0;
     if (!has_room_for(w, t))
         return false;
-    if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
-        !vault_require_cluster_version(w))
-        return false;
-    t->extended = vault_cluster_version_supports_api(w);
-    if (!t->extended && t->parent.len)
-        t->path = bearer_path_below(t->parent, w->arena);
+    t->extended = true;
     if (!custom) {
         const struct regions *regions = w->node->machine.regions;
         const char *tag =

@@ -164,8 +164,7 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
     return NULL;
 }
 
-/* Releases before cluster version 8 ignore associated data. Their ciphertexts must still decrypt,
- * and as long as a member runs such a release, it must be able to decrypt ours. */
+/* Ciphertexts from before cluster version 8 are not bound to associated data, and must decrypt. */
 static void bind_old_version(struct vault_work *w, const struct vault_key *k, struct key_use *u)
 {
     if (u->associated.len && !w->out.warnings)
@@ -173,9 +172,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
                       "Rotate this key after the upgrade.");
     u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
     u->associated =
-        vault_cluster_version_supports_api(w)
-            ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
-            : u->unbound;
+        seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version);
     /* A worker thread may read them after this loop iteration. */
     u->unbound = arena_copy(w->arena, u->unbound);
     u->associated = arena_copy(w->arena, u->associated);

@@ -32,11 +32,6 @@ bool vault_fail_not_found(struct vault_work *w)
     return vault_check_err(w, ERR_SECRET_NOT_FOUND);
 }
 
-bool vault_require_cluster_version(struct vault_work *w)
-{
-    return vault_cluster_version_supports_api(w) || vault_check_err(w, ERR_LEVEL);
-}
-
 json_t *vault_autorelease(struct vault_work *w, json_t *value)
 {
     json_array_append_new(w->pool, value);

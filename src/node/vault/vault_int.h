@@ -30,9 +30,6 @@
 #include "node/vault/vault.h"
 
 enum {
-    /* Cluster version that enables mounts, policies and the extended formats of tokens, roles and
-     * keys. */
-    VAULT_LEVEL = 8,
     VAULT_LIST_MAX = 100000,         /* names in one response */
     VAULT_RECORD_MAX = 256 << 10,    /* bytes of a role, a mount or a config */
     VAULT_JOBS_MAX = 2000,           /* maximum jobs queued for one thread pool */
@@ -193,8 +190,6 @@ void vault_handle_request(struct call *call, const struct http_request *r);
 void vault_fail(struct vault_work *w, int status, const char *text);
 bool vault_check_err(struct vault_work *w, enum err e); /* fails the request unless e is ERR_OK */
 bool vault_fail_not_found(struct vault_work *w);        /* fails the request with an empty 404 */
-/* Fails the request if the cluster version is below VAULT_LEVEL. */
-bool vault_require_cluster_version(struct vault_work *w);
 void vault_warn(struct vault_work *w, const char *text);
 /* Releases `value` when the handler's current run ends. */
 json_t *vault_autorelease(struct vault_work *w, json_t *value);
@@ -233,8 +228,6 @@ struct vault_state *vault_state(struct node *n);
 /* ---- store.c: stored records and string helpers ---- */
 
 int64_t vault_now_ms(const struct vault_work *w);
-/* True if the cluster version is at least VAULT_LEVEL. */
-bool vault_cluster_version_supports_api(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count_store_keys_with_prefix(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the

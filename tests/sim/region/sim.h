@@ -14,7 +14,7 @@
 #include "base/check.h"
 #include "base/prng.h"
 #include "base/vec.h"
-#include "core/machine/machine.h"
+#include "core/machine/levels.h"
 #include "core/region/quorum.h"
 #include "core/region/log/relay.h"
 #include "core/region/repair/sync.h"

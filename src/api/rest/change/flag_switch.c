@@ -189,14 +189,9 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, stru
 static struct span switched_off(struct rest_call *call, const struct kv *kv, struct span key,
                                 bool disables, struct span definition, struct arena *arena)
 {
-    /* The guards of an older member would not recognize the result as a kill switch. */
-    bool can = call->world->machine && call->world->machine->level >= MACHINE_LEVEL_0_4;
-    struct span off = can && !disables ? flagset_switch_off(definition, arena) : SPAN_NONE;
-    const char *fallback =
-        can ? "applications use the fallback in their code, because the flag has no "
-              "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\""
-            : "applications use the fallback in their code, which may be on; the flag "
-              "can serve its off variant once all members run release 0.4";
+    struct span off = disables ? SPAN_NONE : flagset_switch_off(definition, arena);
+    const char *fallback = "applications use the fallback in their code, because the flag has no "
+                           "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\"";
     const char *text = off.len || disables ? "" : fallback;
     if (call->change->as == CHANGE_AS_ROLLOUT && !flagset_is_flag_switched_off(definition, arena))
         text = "the flag stays on for most users; without --rollout, it is switched off at once";

@@ -162,7 +162,6 @@ TEST(check_detects_a_concurrent_reference)
     struct kv_txn txn = { .success = &op, .n_success = 1 };
     drive_open(&d);
     arena_open(&arena, &d.heap);
-    d.world.guards_11 = true;
     EXPECT(put(&d, "/v1/guards/p/", "{\"max_value_bytes\":100}") == 201);
     EXPECT(put(&d, "/v1/config/n", "{\"value\":1}") == 201);
     EXPECT(config_validate_txn(&d.world, &none, d.m.kv, &txn, &arena, &guards, &faults) == ERR_OK);

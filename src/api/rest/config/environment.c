@@ -97,6 +97,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
     jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_bool_if_set(w, "spring_reads_default", record.spring_reads_default);
+    jsonw_put_bool_if_set(w, "spring_old_precedence", record.spring_old_precedence);
     jsonw_object_end(w);
 }
 

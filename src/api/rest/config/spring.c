@@ -65,9 +65,9 @@ struct spring_ask {
      * no environment. */
     struct span flat[PROFILES_MAX];
     size_t n_flat;
-    /* True if a requested profile is an environment of release 0.1 or 0.2. `environments` then has
+    /* True if a requested profile has spring_old_precedence. `environments` then has
      * the whole ancestry of each profile, and one property source merges an ancestry. */
-    bool legacy;
+    bool old_precedence;
     bool for_default; /* The request was for "default" alone, and a key has replaced that. */
 };
 
@@ -262,7 +262,7 @@ static void place_last(struct spring_ask *a, struct span environment, struct spa
 {
     size_t n = 0;
     for (size_t i = 0; i < a->n_environments; i++) {
-        if (!a->legacy && span_equal(a->environments[i], environment))
+        if (!a->old_precedence && span_equal(a->environments[i], environment))
             continue;
         a->environments[n] = a->environments[i];
         a->owners[n++] = a->owners[i];
@@ -290,6 +290,14 @@ static size_t count_readable_default_sources(const struct rest_call *c, struct a
     return n;
 }
 
+static bool has_old_precedence(const struct rest_call *c, const struct kv *kv, struct span name,
+                               struct arena *arena)
+{
+    const struct kv_version *v = kv_get(kv, environment_record_key(arena, name), 0);
+    return (v && environment_parse_record(kv_value(v), arena).spring_old_precedence) ||
+           legacy_awaits_migration(c->world->machine, name, arena);
+}
+
 /* Lists the environments to read, highest precedence first. Each requested Spring profile
  * contributes the environment of the same name, and that environment's ancestors.
  *
@@ -304,9 +312,9 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
     a->environments = ARENA_ARRAY(arena, struct span, max);
     a->owners = ARENA_ARRAY(arena, struct span, max);
     a->n_environments = a->n_flat = 0;
-    a->legacy = false;
-    for (size_t p = 0; p < a->n_profiles && !a->legacy; p++)
-        a->legacy = legacy_has_environment(c->world->machine, a->profiles[p], arena);
+    a->old_precedence = false;
+    for (size_t p = 0; p < a->n_profiles && !a->old_precedence; p++)
+        a->old_precedence = has_old_precedence(c, kv, a->profiles[p], arena);
     for (size_t p = a->n_profiles; p-- > 0;) {
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
@@ -324,7 +332,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
                          environment_parse_record(kv_value(record), arena).spring_reads_default;
     }
     a->n_sources = a->n_required_sources = a->n_environments * a->n_applications;
-    if (a->legacy || !undeclared ||
+    if (a->old_precedence || !undeclared ||
         span_list_contains(a->environments, a->n_environments, SPAN(BASE)))
         return ERR_OK;
     size_t readable = count_readable_default_sources(c, arena);
@@ -598,7 +606,7 @@ static struct span source_name(const struct spring_ask *a, size_t source, struct
     struct span application = application_of(a, source);
     struct span environment = a->environments[level_of(a, source)];
     struct span owner = a->owners[level_of(a, source)];
-    if (a->legacy)
+    if (a->old_precedence)
         return ARENA_JOIN(arena, SPAN("confman:"), owner, SPAN("/"), application);
     if (span_is(environment, BASE))
         return ARENA_JOIN(arena, SPAN("confman:"), application,
@@ -750,7 +758,7 @@ static size_t ancestry_length(const struct spring_ask *a, size_t level)
 }
 
 /* Adds one property source for each profile and application, which includes inherited configs. */
-static void add_legacy_parts(struct source_reader *x)
+static void add_merged_parts(struct source_reader *x)
 {
     const struct spring_ask *a = x->call->spring;
     struct kv_op_result *merged = ARENA_ARRAY(x->arena, struct kv_op_result, x->found.n_ops);
@@ -777,8 +785,8 @@ static void open_parts(struct source_reader *x)
     CHECK(x->found.n_ops <= KV_OPS_MAX);
     x->contested = json_object();
     x->n_served_sources = x->found.n_ops;
-    if (x->call->spring->legacy) {
-        add_legacy_parts(x);
+    if (x->call->spring->old_precedence) {
+        add_merged_parts(x);
         return;
     }
     for (; i < x->found.n_ops && !is_base(x->call->spring, i); i++)
@@ -832,7 +840,7 @@ static void read_sources(struct source_reader *x, int64_t revision)
         s->filter = filter_of(x, p);
         json_incref(s->filter.numbers);
         json_incref(s->filter.contested);
-        if (a->legacy) { /* Each profile resolves references on its own. */
+        if (a->old_precedence) { /* Each profile resolves references on its own. */
             x->resolving.chain = a->environments + level_of(a, p->source);
             x->resolving.levels = ancestry_length(a, level_of(a, p->source));
         }

@@ -637,8 +637,7 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
      * transaction only adds to the usage, so the check also fails if these two keys exceed a
      * quota. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
-    if (m->level >= MACHINE_LEVEL_GUARDS)
-        config_txn_add_fence(&txn, arena);
+    config_txn_add_fence(&txn, arena);
     for (size_t i = 0; i < txn.n_success; i++)
         plan_op(q, m->kv, &txn.success[i]);
 }

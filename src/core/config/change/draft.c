@@ -466,8 +466,6 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     all.range_end = kv_prefix_end(all.key, arena);
     change_set_parse_new_items(c, kv, arena);
     check_may_propose(c, arena);
-    if (c->draft->directory.len && c->world->machine->level < MACHINE_LEVEL_0_4)
-        add_error_if_failed(c, ERR_LEVEL);
     if (!c->n && !c->n_faults)
         add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
     enum err e = kv_range(kv, &all, arena, &r);
@@ -724,7 +722,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         require_reviewer(c, kv, arena);
     if (good && !c->n_faults)
         require_approval_to_count(c, d, kv, arena);
-    bool with_scope = good && !c->n_faults && c->world->approval_digests;
+    bool with_scope = good && !c->n_faults;
     require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", with_scope, arena);
     c->n = 0;

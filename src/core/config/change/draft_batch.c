@@ -20,13 +20,11 @@ bool draft_is_too_large(const struct change_set *c, struct change_outcome *out)
         bytes += x->key.len + x->value.len;
         schemas += !impact_analysis_applies_to_key(x->key);
     }
-    bool old = !c->world->machine || c->world->machine->level < MACHINE_LEVEL_0_4;
     change_outcome_set_error(
-        out, old ? ERR_LEVEL : ERR_CHANGES,
-        old       ? "until all members are upgraded, a draft must fit in one transaction"
-        : schemas ? "a draft that needs a batch cannot change a schema: propose that first"
-                  : DRAFT_LIMIT_MESSAGE);
-    return old || schemas || c->n > DRAFT_CHANGES_MAX || bytes > DRAFT_BYTES_MAX;
+        out, ERR_CHANGES,
+        schemas ? "a draft that needs a batch cannot change a schema: propose that first"
+                : DRAFT_LIMIT_MESSAGE);
+    return schemas || c->n > DRAFT_CHANGES_MAX || bytes > DRAFT_BYTES_MAX;
 }
 
 void draft_continue_in_steps(struct change_set *c, struct arena *arena, struct change_outcome *out)

@@ -449,8 +449,7 @@ bool draft_write_impact_json_for_approval(struct jsonw *w, const struct change_s
     jsonw_put_array(w, "reached");
     for (size_t i = 0; i < all.n; i++)
         jsonw_text(w, all.names[i]);
-    /* Append the affected values as an object. Older releases expect only environment names in this
-     * array, but skip items that are not strings. */
+    /* Append the affected values as an object, after the names of the environments. */
     jsonw_object(w);
     if (all.n_values > REACHED_LISTED_MAX) {
         jsonw_put_text(w, "digest", format_id(guarded.digest, arena));

@@ -271,10 +271,7 @@ static void read_version(struct change_parser *r)
 
 static const char *read_schema_key(struct change_parser *r)
 {
-    const struct machine *m = r->c->world ? r->c->world->machine : NULL;
     r->x->key = config_build_schema_or_guard_key(KEYS_SCHEMA, r->name, r->arena);
-    if (m && m->level < MACHINE_LEVEL_0_4)
-        change_set_add_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
     if (jdoc_get(r->item, "environment"))
         add_field_error(r, "environment", "a schema applies in all environments; leave this out");
     if (++*r->schemas > CHANGE_SCHEMAS_MAX || r->c->list->n > CHANGES_MAX / (r->c->log.len ? 2 : 1))
@@ -293,8 +290,6 @@ static void read_key(struct change_parser *r, const struct kind *k)
     if (k->read == read_environment) {
         detail = environment_name_is_valid(r->name) ? NULL : ENVIRONMENT_RULE;
         r->x->key = environment_record_key(r->arena, r->name);
-        if (r->c->world && !r->c->world->guards_11)
-            change_set_add_error(r->c, ERR_LEVEL, r->x->pointer, err_native_text(ERR_LEVEL));
     } else if (k->read == read_schema) {
         detail = read_schema_key(r);
     } else if (k->flagset) {

@@ -199,7 +199,7 @@ enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena 
     struct arena scratch;
     struct step s = { c, p, kv, arena, &scratch, .name = p->names[p->done.at].item };
     arena_open(&scratch, arena->alloc);
-    enum err e = c->world->machine->level < MACHINE_LEVEL_0_4 ? ERR_LEVEL : plan_name(&s);
+    enum err e = plan_name(&s);
     arena_close(&scratch);
     p->done.at += !p->done.next.len;
     c->unchanged = c->so_before = p->done.unchanged;

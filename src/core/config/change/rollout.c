@@ -242,20 +242,6 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
-/* True if a new rollout of the draft must wait. That is the case if a direct write has ended the
- * draft's previous rollout, but the leader has not yet stored that outcome.
- *
- * The wait is needed for leaders of an older release. When such a leader stores the outcome, it
- * also marks the draft as failed, even if a new rollout is running by then. */
-static bool awaits_previous_rollout(const struct rollout_start *s)
-{
-    const struct rollout_set *active = rollout_get_active_rollouts(s->set->world->rollouts);
-    for (size_t i = 0; i < active->n && s->draft && !s->set->world->guards_11; i++)
-        if (active->items[i]->plan.draft == s->draft && active->items[i]->overtaken.len)
-            return true;
-    return false;
-}
-
 static bool read_items(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                        struct change_outcome *out)
 {
@@ -280,8 +266,6 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
         return refuse(out, e, NULL);
-    if (awaits_previous_rollout(s))
-        return refuse(out, ERR_DRAFT_STATE, "its previous rollout is still ending: try again");
     change_set_check_versions(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
@@ -348,21 +332,13 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 
 /* Returns an error message if the requested rollout plan is not gradual enough to satisfy a guard,
  * or NULL. */
-static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
+static const char *check_staged(const struct rollout_plan *p)
 {
     size_t flags_from = count_leading_waves(p);
     if ((p->n_waves && !guard_rollout_wave_qualifies_as_canary(p->waves)) ||
         (flags_from < p->n_waves && !guard_rollout_wave_qualifies_as_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* If the plan lists "reporters", a wave's size counts only those users' clients. A wave that
-     * looks small could then reach nearly all clients of other users. Newer cluster versions
-     * prevent that with a cap on the clients per wave (`wave_limits`). Without that cap, require
-     * that the first wave selects clients by label. */
-    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
-        !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
-        return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
-               "with reporters must begin with a wave that selects by label";
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
                "have a user with the verb approve start it";
@@ -374,7 +350,7 @@ static bool meets_minimum(struct rollout_start *s, const struct kv *kv, struct a
                           struct change_outcome *out)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    const char *why = check_staged(p, s->wave_limits);
+    const char *why = check_staged(p);
     if (!why && (!p->n_waves || p->waves->count <= 1))
         return true;
     struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
@@ -402,8 +378,6 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
             return refuse(out, ERR_GUARD_ROLLOUT,
                           "a guard sets the plan for these keys: only gates can be added");
     }
-    if (!why && p->reporters && !s->set->world->reporters)
-        return refuse(out, ERR_LEVEL, NULL);
     if (why)
         return refuse(out, ERR_BAD_REQUEST, why);
     return !p->guarded || fixed || meets_minimum(s, kv, arena, out);
@@ -682,8 +656,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
      * since its validation (guard/write_order.c). So a concurrent write that changes one of the
      * rollout's keys, or makes a value depend on one, is validated again, this time with the
      * rollout running. */
-    if (c->world->guards_11)
-        ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
+    ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
     *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };
     compare_keys(&r->plan, kv, arena, out);

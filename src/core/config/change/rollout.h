@@ -13,8 +13,6 @@ struct rollout_start {
     int64_t draft;                 /* id of the draft to roll out, or 0 */
     int64_t draft_edit;            /* required edit number of the draft; 0 for any */
     struct span draft_environment; /* required environment of the draft; empty for any */
-    /* True if the cluster version supports a limit on the number of clients in a wave. */
-    bool wave_limits;
     /* The store's revision when the request was first validated. The rollout does not start if one
      * of its flags is switched off after that revision, because the rollout would undo that kill
      * switch. */

@@ -16,7 +16,7 @@
 
 /* ---- environments that do not inherit from "default" ---- */
 
-/* An environment of release 0.1 or 0.2 needs no record to count as declared. */
+/* True if Spring's clients get nothing from "default" that the environment does not inherit. */
 static bool is_declared(struct impact *m, enum impact_side side, struct span name,
                         struct arena *arena)
 {
@@ -24,8 +24,10 @@ static bool is_declared(struct impact *m, enum impact_side side, struct span nam
     bool written;
     bool found = config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
                                          environment_record_key(arena, name), 0, &written, &record);
-    return (found && !environment_parse_record(record.value, arena).spring_reads_default) ||
-           legacy_has_environment(m->world->machine, name, arena);
+    struct environment_record r =
+        environment_parse_record(found ? record.value : SPAN("{}"), arena);
+    return (found && !r.spring_reads_default) || r.spring_old_precedence ||
+           legacy_awaits_migration(m->world->machine, name, arena);
 }
 
 static bool inherits_base(const struct impact_environment *e, enum impact_side side)

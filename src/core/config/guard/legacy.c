@@ -2,6 +2,7 @@
 #include "core/config/guard/legacy.h"
 #include "base/check.h"
 #include "core/config/config_int.h"
+#include "core/keys/keys.h"
 
 enum {
     LIST_BYTES_MAX = 512 << 10, /* well below the size limit of a request */
@@ -73,6 +74,11 @@ static bool has_legacy_keys(const struct machine *m, struct span name, struct ar
 
 void legacy_list_environments(const struct machine *m, struct arena *arena, struct buf *out)
 {
+    const struct kv_version *list = kv_get(m->kv, keys_prefix(KEYS_LEGACY_ENVIRONMENTS), 0);
+    if (list)
+        buf_span(out, kv_value(list));
+    if (list || !m->legacy_revision)
+        return;
     struct span from = SPAN_NONE, records = keys_prefix(KEYS_ENV), name;
     struct kv_range_result found = read_prefix(m->kv, records, ENVIRONMENTS_MAX, arena);
     add_guarded(m, arena, out);
@@ -84,16 +90,13 @@ void legacy_list_environments(const struct machine *m, struct arena *arena, stru
             add_name(out, name);
 }
 
-bool legacy_has_environment(const struct machine *m, struct span name, struct arena *arena)
+bool legacy_awaits_migration(const struct machine *m, struct span name, struct arena *arena)
 {
-    if (!m)
+    if (!m || machine_supports(m, FEATURE_MIGRATED))
         return false;
-    if (machine_is_legacy(m, INT64_MAX)) /* Members of those releases may still be serving. */
-        return true;
-    const struct kv_version *list = kv_get(m->kv, LEGACY_ENVIRONMENTS_KEY, 0);
+    const struct kv_version *list = kv_get(m->kv, keys_prefix(KEYS_LEGACY_ENVIRONMENTS), 0);
     if (list || !m->legacy_revision)
         return list && is_listed(kv_value(list), name);
-    /* The home region has not written the list yet, and may not even be upgraded. */
     struct buf guarded;
     buf_open(&guarded, arena->alloc);
     add_guarded(m, arena, &guarded);

@@ -41,12 +41,14 @@ static const char *why_not_ready(const struct node *n)
            : n->machine.applied_index < replica_last_index_at_startup(n)
                ? "the log is still being applied"
            : cluster_lacks_required_auth(n) && !empty ? "authentication is not enabled yet"
-           : !cluster_can_serve_reads(n)              ? "it has not received any data yet"
-           : why_behind(n)                            ? why_behind(n)
-           : n->state.catalog_awaits_members          ? "it is looking up the members' addresses"
-           : n->state.serve->awaits_certificate       ? "its certificate lacks its new address"
-           : awaits_vote(n)                           ? "it was added and has no vote yet"
-                                                      : "";
+           : !machine_supports(&n->machine, FEATURE_0_4) && !empty
+               ? "the leader has not raised the cluster version to 32 yet"
+           : !cluster_can_serve_reads(n)        ? "it has not received any data yet"
+           : why_behind(n)                      ? why_behind(n)
+           : n->state.catalog_awaits_members    ? "it is looking up the members' addresses"
+           : n->state.serve->awaits_certificate ? "its certificate lacks its new address"
+           : awaits_vote(n)                     ? "it was added and has no vote yet"
+                                                : "";
 }
 
 /* A member that returns from a partition has a leader before it has the leader's data, and counts

@@ -24,7 +24,7 @@ static int64_t counted_from_ms(const struct node *n)
 {
     const struct machine *m = &n->machine;
     const struct kv_version *upgrade = kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
-    if (n->params.oidc_role_ttl >= 0 || (m->first_level && !m->has_joined))
+    if (n->params.oidc_role_ttl >= 0 || (machine_began_with(m, FEATURE_0_4) && !m->has_joined))
         return 0;
     return upgrade ? kv_updated_ms(upgrade) : loop_wall_ms(n->loop);
 }
@@ -69,7 +69,7 @@ void confirmation_renew(struct node *n, struct confirmation c, bool forced)
     int64_t now_ms = loop_wall_ms(n->loop);
     bool recent =
         c.at_ms <= now_ms + OIDC_SKEW_S * 1000 && c.at_ms > now_ms - confirmation_interval_ms(n);
-    if (n->machine.level >= MACHINE_LEVEL_0_4 && (forced || !recent))
+    if (forced || !recent)
         oidc_write_record(n, c.key,
                           arena_format(&n->turn, "%lld %lld %lld", (long long)now_ms,
                                        (long long)c.issued_s, (long long)c.until_s));
@@ -168,8 +168,8 @@ void oidc_expire_roles(struct node *n)
     struct identity *identity = n->state.identity;
     int64_t now_ms = loop_now_ms(n->loop);
     if ((!identity->oidc && !identity->issuers[1]) || now_ms < identity->expiry_scan_ms ||
-        n->machine.level < MACHINE_LEVEL_0_4 || !cluster_can_serve_reads(n) ||
-        !replica_is_home_region_leader(n) || !replica_is_caught_up_leader(n))
+        !cluster_can_serve_reads(n) || !replica_is_home_region_leader(n) ||
+        !replica_is_caught_up_leader(n))
         return;
     struct auth_names users;
     int64_t ttl = ttl_ms(n), interval_ms = confirmation_interval_ms(n);

@@ -6,7 +6,7 @@
 
 static bool has_groups(const struct node *n)
 {
-    return n->machine.level >= MACHINE_LEVEL_0_4 && auth_group_changes(n->machine.auth);
+    return auth_group_changes(n->machine.auth);
 }
 
 void oidc_read_groups(const struct oidc *o, struct span claims, struct span info,
@@ -132,8 +132,6 @@ const char *oidc_group_error(const struct node *n, struct span name, struct aren
     struct span user = span_from(name, sizeof(AUTH_GROUP_PREFIX) - 1), group = user;
     const struct oidc *o = oidc_issuer_of_user(n, user);
     span_cut(&group, ':');
-    if (n->machine.level < MACHINE_LEVEL_0_4)
-        return "groups need cluster version 32; upgrade all members first";
     if (!o)
         return arena_format(arena,
                             "%.*s belongs to no issuer of this server; set --oidc-issuer, or name "

@@ -14,24 +14,28 @@ void peer_in_free(struct peer_in *i)
     mem_free(&i->p->n->alloc, i, sizeof(*i));
 }
 
+static const char *version_advice(const struct peers_options *o, const struct peer_hello *h)
+{
+    if (!replica_supports_version(h->version_max))
+        return "the caller runs a release before 0.4, which is too old for a rolling upgrade: stop "
+               "all members, install the new release, and start them; or upgrade all to 0.4 first";
+    return h->version_max < o->version_min ? "the caller is too old for this cluster: upgrade it"
+                                           : "the called one is too old: upgrade it";
+}
+
 /* Sends REFUSE and closes the connection. Both sides log the text, so it says how to fix the
  * problem. */
 static void send_refusal(struct peer_in *i, enum peer_refusal reason, const struct peer_hello *h)
 {
     struct node *n = i->p->n;
     const struct peers_options *o = &i->p->o;
-    bool older = h->version_max < o->version_min;
     struct peer_frame f = { .type = PEER_REFUSE };
     char text[PEER_TEXT_MAX];
     snprintf(text, sizeof(text), "%s", peer_refusal_text(reason));
     if (reason == PEER_REFUSED_VERSION)
-        snprintf(
-            text, sizeof(text),
-            "%s: the caller speaks %u to %u, the called one %u to %u; first run a release that "
-            "speaks %u as well as %u on every member",
-            peer_refusal_text(reason), h->version_min, h->version_max, o->version_min,
-            o->version_max, older ? h->version_max : o->version_max,
-            older ? o->version_min : h->version_min);
+        snprintf(text, sizeof(text), "%s: the caller speaks %u to %u, the called one %u to %u; %s",
+                 peer_refusal_text(reason), h->version_min, h->version_max, o->version_min,
+                 o->version_max, version_advice(o, h));
     slog(SLOG_WARN, "refused a caller", "member=%llx incarnation=%llx reason=%s text=%s",
          (unsigned long long)h->from, (unsigned long long)h->incarnation, peer_refusal_name(reason),
          slog_quote(text));

@@ -1,0 +1,90 @@
+"""No member serves below cluster version 32, and data from below it opens."""
+import subprocess
+from contextlib import ExitStack, closing
+
+import pytest
+
+from lib.cluster import Cluster
+from lib.node import Node, target, wait_until
+from lib.release import RELEASES, TABLE
+
+pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
+NEWEST = TABLE[-1].level
+SECONDS = 60
+
+
+def state(member: Node) -> tuple[int, bool]:
+    cluster = member.rest.get("cluster")
+    return cluster["level"], cluster["migrated"]
+
+
+def start(*members: Node) -> None:
+    for member in members:
+        member.start()
+    for member in members:
+        member.wait_ready()
+
+
+def test_a_new_cluster_starts_at_its_founders_version() -> None:
+    with closing(Cluster(3)) as cluster:
+        first, second, late = cluster.members.values()
+        start(first, second)
+        assert state(first) == state(second) == (NEWEST, True)
+        first.cli.must("project", "create", "shop")
+        start(late)
+        assert state(late) == (NEWEST, True)
+
+
+def test_a_version_below_32_cannot_be_held() -> None:
+    with closing(Node(args=["--hold-level", "31"])) as node:
+        node.port = 0
+        done = subprocess.run(node.command(), capture_output=True, text=True, timeout=SECONDS,
+                              check=False)
+    assert done.returncode and "cannot hold a cluster version below 32" in done.stderr
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name, options, founders", [
+    ("0.1", [], 3), ("0.2", [], 3), ("0.2", ["--hold-level", "7"], 3), ("0.2", [], 2)],
+    ids=["0.1", "0.2", "between releases", "at the first version"])
+def test_stop_all_install_start_all(name: str, options: list[str], founders: int) -> None:
+    with closing(Cluster(3, args=options)) as cluster:
+        first, second, late = cluster.members.values()
+        old = [first, second, late][:founders]
+        with RELEASES[name].running():
+            start(*old)
+        level = 3 if founders < 3 else int(options[1]) if options else RELEASES[name].level
+        wait_until(lambda: first.rest.get("cluster")["level"] == level, SECONDS, "the old version")
+        for value in range(3):
+            first.rest.put("config/k", {"value": value})
+        revision = first.revision()
+        expected = first.rest.post("/v3/maintenance/hashkv", {"revision": revision})["hash"]
+        for member in old:
+            member.kill()
+        for member in first, second, late:
+            member.args = []
+
+        start(first, second)
+        assert state(first) == state(second) == (32, False)
+        assert second.rest.get("config/k")["value"] == 2
+        second.rest.put("config/k", {"value": 3})
+        start(late)
+        wait_until(lambda: state(late) == (NEWEST, True), SECONDS, "the cluster has migrated")
+        for member in first, second, late:
+            answer = member.rest.post("/v3/maintenance/hashkv", {"revision": revision})
+            assert answer["hash"] == expected
+        assert late.rest.post("/v3/kv/range", {"key": "Y29uZm1hbi9taWdyYXRlZA=="})["count"] == "1"
+
+
+@pytest.mark.soak
+def test_a_member_says_that_its_peers_are_too_old() -> None:
+    with ExitStack() as stack:
+        with RELEASES["0.2"].running():
+            cluster = stack.enter_context(Cluster(3))
+        member = cluster.followers()[0]
+        member.stop()
+        member.start()
+        wait_until(lambda: "stop all members, install the new release" in member.log(), SECONDS,
+                   "it names the remedy")
+        assert member.rest.ask("GET", "/health/ready").status == 503
+        assert member.rest.ask("GET", "config?consistency=serializable").status == 503
