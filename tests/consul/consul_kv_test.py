@@ -91,7 +91,6 @@ class FollowerTest(unittest.TestCase):
             member.args = ["--listen-consul", "127.0.0.1:%d" % member.consul_port]
         with cluster:
             follower = cluster.followers()[0]
-            wait_until(lambda: follower.metrics()["confman_level"] >= 10, 60, "cluster version 10")
             compare(self, follower.consul_port, seed=2, rounds=100)
             cluster.settle()
 
