@@ -696,6 +696,11 @@ const char *client_endpoint(const struct client *c)
     return c->endpoint;
 }
 
+bool client_was_denied(const struct client *c)
+{
+    return c->code == 7 || c->code == 16; /* PERMISSION_DENIED and UNAUTHENTICATED */
+}
+
 bool client_expect(struct client *c, enum err e)
 {
     bool came = c->came;

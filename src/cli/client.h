@@ -94,6 +94,7 @@ struct span client_token(const struct client *c); /* the token from the login, o
 /* Suppresses the message for the error `e` in later gRPC calls. ERR_OK ends the suppression.
  * Returns true if an error was suppressed since the last call of this function. */
 bool client_expect(struct client *c, enum err e);
+bool client_was_denied(const struct client *c); /* in the last gRPC call */
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
  * the arena. */

@@ -156,7 +156,9 @@ class DirectoryTest(CommandTest):
 
     def export(self, name, *words, node=None):
         self.cli("export", "--dir", str(self.root / name), *words, node=node)
-        return files(self.root / name)
+        found = files(self.root / name)
+        found[".confman-exported"] = found[".confman-exported"].partition(b"\n")[2]  # the time
+        return found
 
 
 class RoundTrip(DirectoryTest):
@@ -1301,7 +1303,7 @@ class Undo(DirectoryTest):
 
         errors = self.apply(b'"app/k280"', interfere, DRIFT)
         self.assertIn("config prod/app/k007 was changed by someone else", errors)
-        self.assertIn("(objects: 2)", errors)
+        self.assertIn("(objects: 1)", errors)   # What others add is not the directory's.
         self.assertEqual(self.configs(), {**numbered(300, "new"), "app/k007": "theirs", "added": 1})
 
     def test_signals(self):

@@ -23,24 +23,41 @@ class PruneTest(CommandTest):
         self.node.rest.set_config("x", 1)
         self.cli("flag", "set", "f", "--percentage", "5")
         self.cli("guard", "set", "pay/", '{"approvals": 1}')
-        self.define("a", "b")
+        self.define("a", "b", "n")
         done = self.attempt("apply", "d", status=0)
         for name in "config default/x", "flag default/f", "guard pay/":
             self.assertIn(name + " stays", done.stdout + done.stderr)
-        self.assertEqual(self.keys(), "abx")
+        self.assertEqual(self.keys(), "abnx")
         self.cli("plan", "d")
         self.cli("apply", "d", "--prune")
-        self.assertEqual(self.keys(), "ab")
+        self.assertEqual(self.keys(), "abn")
         self.node.rest.expect(404, "GET", "guards/pay/")
 
     def test_what_it_applied_is_deleted(self):
         self.define("a", "b", "c", "n", more="guards: {pay/: {approvals: 1}}\n")
         self.cli("apply", "d")
-        (self.folder / ".confman-exported").unlink()
+        exported = self.folder / ".confman-exported"
+        exported.write_text(exported.read_text().splitlines()[0])
         self.define("a")
         self.cli("apply", "d")
         self.assertEqual(self.keys(), "a")
         self.node.rest.expect(404, "GET", "guards/pay/")
+
+    def test_what_another_export_has_applied_stays(self):
+        self.cli("apply", "d")
+        self.cli("export", "--dir", "other")
+        self.folder = self.folder.with_name("other")
+        self.define("a", "b", "c", "x")
+        self.cli("apply", "other")
+        for _ in range(2):
+            self.cli("apply", "d")
+            self.assertEqual(self.keys(), "abcx")
+
+    def test_a_flag_that_stays_is_no_drift(self):
+        self.cli("flag", "set", "f", "--percentage", "5")
+        self.define("a", "b", "c", "n")
+        self.cli("apply", "d")
+        self.assertEqual(self.keys(), "abcn")
 
     def test_a_name_that_somebody_uses_again_stays(self):
         self.define("a", "b")

@@ -291,6 +291,7 @@ class FileFormatsTest(History):
         cli = self.node.cli.using()
         words = ("import", "-", "--format", "json", "--replace", "--dry-run")
         self.assertIn("--below", cli.run(*words, stdin="{}").stderr)
+        self.assertIn("separator", cli.run(*words, "--below", "cache", stdin="{}").stderr)
         cli.must(*words, "--below", "", stdin="{}")
 
     def test_nested_keeps_an_object_whose_names_have_slashes(self):

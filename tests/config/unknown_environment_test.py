@@ -88,6 +88,12 @@ class UnknownEnvironmentTest(WriterCase):
                                        stdin=json.dumps(dict(flags={"app-f": FLAG})))
                 self.assertIn("there is no environment typo", done.stderr)
 
+    def test_a_script_that_finds_nothing_is_told(self):
+        for status, *words in ((0, "config", "list"), (0, "timeline"),
+                               (1, "rollback", "1", "app/", "--prefix")):
+            done = self.cli.expect(status, *words, "-e", "typo", token=self.root.login("root"))
+            self.assertIn("environment typo does not exist", done.stderr)
+
     def test_run_does_not_start_its_program(self):
         cache = "--cache-file", self.node.folder + "/cache"
         for options in (), ("--on-change", "none"), cache:

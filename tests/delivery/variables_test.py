@@ -128,3 +128,15 @@ def test_libconfman_reads_the_variables(node: Node, shop: Team, tmp_path: pathli
     node.kill()
     wait_until(lambda: driver.ask("cget", "shop/limit").startswith(NO), SECONDS, "reads fail")
     driver.close()
+
+
+def test_a_program_with_a_revoked_key_stays_listed(node: Node, shop: Team,
+                                                   request: pytest.FixtureRequest) -> None:
+    def states() -> list[str]:
+        listed = node.cli.must("deliveries", "shop/limit", "-e", "prod", token=shop.tokens["prod"])
+        return [line.split("\t")[2] for line in listed.splitlines()]
+    key = add_key(shop)
+    start(node, request, "run", *PRINTS, CONFMAN_TOKEN=key)
+    wait_until(lambda: states() == ["running"], SECONDS, "the program runs")
+    revoke(shop, key)
+    wait_until(lambda: states() == ["gone"], SECONDS, "it is listed as gone")

@@ -161,7 +161,8 @@ class Identities(Approvers):
         eve.post(draft + ":schedule", dict(at=int(time.time() * 1000) + 2000))
         self.root.delete("users/eve")
         add_member(self.shop, "eve", "approver")
-        wait_until(lambda: self.root.get(draft)["state"] != "scheduled", 20, "it is due")
+        self.assertEqual(self.root.get(draft)["state"], "failed")
+        wait_until(lambda: self.root.get(draft)["state_by"] == "schedule", 20, "it is due")
         self.assertIn("deleted or disabled", self.root.get(draft)["why"])
 
     def test_a_recreated_user_revives_no_approval_of_a_wave(self) -> None:

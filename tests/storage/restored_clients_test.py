@@ -13,6 +13,7 @@ from lib.backups import ETCDCTL, SECONDS, attempt, confman, etcdctl, save
 from lib.cluster import Cluster
 from lib.events import read_until
 from lib.node import Node, free_port, target, wait_until
+from lib.projects import Team, enable_auth
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
 BUMP = 10 ** 9
@@ -220,3 +221,10 @@ def test_a_backup_has_all_acknowledged_writes_or_fails() -> None:
             assert saved() < written
         assert cut_off.rest.ask("GET", "snapshot").status >= 500
         etcdctl("--endpoints", cut_off.endpoint, "snapshot", "save", path)   # as in etcd
+
+
+def test_a_refused_backup_names_the_permission() -> None:
+    with Node() as node:
+        token = Team(enable_auth(node), "shop").tokens["prod"]
+        done = node.cli.expect(1, "snapshot", "save", node.folder + "/backup", token=token)
+        assert "permission denied" in done.stderr and "quorum" not in done.stderr

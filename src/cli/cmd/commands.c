@@ -1,5 +1,6 @@
 /* The list of all commands, and the dispatch of a command line to the handler of its verb. */
 #include <fcntl.h>
+#include <stdio_ext.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -253,11 +254,11 @@ static bool dry_run_is_only_in_variable(const struct options *o)
 }
 
 /* Prints a note if an environment does not exist, because a mistyped one looks empty. This takes
- * extra requests, so it is done only on a terminal. */
-static void note_unknown_environments(const struct options *o)
+ * extra requests, so a script gets the note only if it has found nothing. */
+static void note_unknown_environments(const struct options *o, bool empty)
 {
     static const char *const names[] = { "environment", "to-environment" };
-    if (o->verb->effect != VERB_READS || o->command || o->json || !isatty(STDERR_FILENO))
+    if (o->verb->effect != VERB_READS || o->command || o->json || !(empty || isatty(STDERR_FILENO)))
         return;
     for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
         if (option_text_if_declared(o, names[i]))
@@ -294,9 +295,10 @@ static int run(const struct cli_command *c, int argc, char **argv)
         status = short_names_expand(&o, &arena);
     if (status == EXIT_DONE)
         status = cli_run_or_dry_run_command(&o, &arena);
+    bool empty = !__fpending(stdout) || c == &timeline_command;
     bool written = fflush(stdout) == 0;
     if (status == EXIT_DONE)
-        note_unknown_environments(&o);
+        note_unknown_environments(&o, empty);
     short_names_close(&o);
     arena_close(&arena);
     return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");

@@ -358,6 +358,7 @@ static int undo(struct directory_command *r, size_t failed, enum outcome_of_writ
 }
 
 static size_t report_differences(struct directory_command *r,
+                                 const struct directory_objects *before,
                                  const struct directory_objects *stored)
 {
     size_t n = 0;
@@ -367,8 +368,10 @@ static size_t report_differences(struct directory_command *r,
             in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
         const struct managed_object *other =
             directory_objects_find(in_file ? stored : &r->desired, x->kind, x->name);
-        bool differs = in_file ? directory_object_needs_write_or_delete(r, other, x)
-                               : !other && directory_object_needs_write_or_delete(r, x, NULL) &&
+        /* What others have added is not the directory's, unless the apply has deleted it. */
+        bool differs = in_file ? x->file && directory_object_needs_write_or_delete(r, other, x)
+                               : !other && directory_objects_find(before, x->kind, x->name) &&
+                                     directory_object_needs_write_or_delete(r, x, NULL) &&
                                      !directory_project_lists(r, x);
         if (differs && ++n <= DIRECTORY_ERRORS_MAX)
             cli_error(EXIT_DRIFT, "%s was changed by someone else",
@@ -388,7 +391,7 @@ static int compare_again(struct directory_command *r)
     bool hushed = cli_mute_errors(true);
     int status = directory_fetch_current_state(r);
     cli_mute_errors(hushed);
-    size_t n = status == EXIT_DONE ? report_differences(r, &r->current) : 0;
+    size_t n = status == EXIT_DONE ? report_differences(r, &first, &r->current) : 0;
     VEC_CLOSE(&r->current, &cli_heap);
     r->current = first;
     /* Only warn, because the apply may have removed the caller's own read permission. */

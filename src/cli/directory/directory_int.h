@@ -183,6 +183,7 @@ struct directory_command {
 
     struct span name, first_owned; /* of the manifest; the latter is never "*" */
     int64_t checked_ms;            /* the server's time at the check for conflicts */
+    uint32_t origin;               /* identifies the export that the directory began with, or 0 */
     bool is_old_cluster;           /* It records no directories, and has only small drafts. */
     bool needs_force;              /* The plan overrides someone's change. */
     bool has_way;                  /* The server's refusal has named the option that works. */

@@ -6,6 +6,8 @@
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
+#include "core/config/change/directory.h"
+#include "io/loop/loop.h"
 
 /* Returns the store key without "confman/", or a name like it for a kind that has no keys. */
 static struct span object_name(const struct object_kind *kind, struct span name,
@@ -54,7 +56,8 @@ struct span directory_list_exported(struct directory_command *r)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    buf_text(&b, "# What confman export has written here, which confman apply may delete.\n");
+    buf_format(&b, "# Export %lld: what it has written here, which confman apply may delete.\n",
+               (long long)loop_wall_now_ms());
     for (size_t i = 0; i < r->current.n; i++, arena_reset(&r->scratch))
         buf_format(&b, "%.*s\n", SPAN_ARG(exported_line(&r->current.items[i], &r->scratch)));
     return arena_take(r->arena, &b);
@@ -70,10 +73,16 @@ static int read_exported(struct directory_command *r, struct directory_objects *
     for (struct span rest = arena_take(r->arena, &file); rest.len;) {
         struct span line = span_cut(&rest, '\n');
         line.len -= line.len && line.data[line.len - 1] == '\r';
+        r->origin = r->origin ? r->origin : crc32c(0, line.data, line.len);
         directory_objects_add(out, (struct managed_object){ .kind = KIND(CONFIG), .name = line });
     }
     directory_objects_sort(out);
     return status;
+}
+
+static void write_origin(struct directory_command *r, struct jsonw *w)
+{
+    jsonw_text(w, arena_format_span(&r->scratch, DIRECTORY_ORIGIN "%08x", r->origin));
 }
 
 static void keep(struct directory_command *r, const struct directory_objects *absent,
@@ -112,11 +121,16 @@ int directory_keep_foreign_objects(struct directory_command *r)
     const struct jdoc *answer = NULL;
     struct buf body;
     struct jsonw w = { .out = &body };
-    if (option_flag(&r->options, "prune") || jdoc_get_bool(r->saved_plan, "prune"))
-        return EXIT_DONE;
     int status = read_exported(r, &exported);
+    if (option_flag(&r->options, "prune") || jdoc_get_bool(r->saved_plan, "prune")) {
+        VEC_CLOSE(&exported, &cli_heap);
+        return status;
+    }
     buf_open(&body, &cli_heap);
     jsonw_object(&w);
+    jsonw_put_array(&w, "objects");
+    write_origin(r, &w);
+    jsonw_array_end(&w);
     jsonw_put_array(&w, "absent");
     for (size_t i = 0; i < r->current.n; i++, arena_reset(&r->scratch)) {
         const struct managed_object *x = &r->current.items[i];
@@ -162,6 +176,7 @@ static int send(struct directory_command *r, const char *method, struct plan_ste
         jsonw_put_number(&w, "checked_ms", r->checked_ms);
     if (with_objects) {
         jsonw_put_array(&w, "objects");
+        write_origin(r, &w);
         for (const struct managed_object *x = r->desired.items;
              x && x < r->desired.items + r->desired.n; x++)
             if (x->file)

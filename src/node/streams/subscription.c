@@ -912,6 +912,8 @@ void subscription_reauthorize(struct node *n)
                 continue;
             n->metrics.watch_denied++;
             subscription_send_denial(s, u->id, e, u->view->scope);
+            /* A program with a revoked key runs on with its values, so it stays listed as gone. */
+            u->known = has_user ? u->known : NULL;
             subscription_drop(u);
         }
         /* The credential was revoked, or the stream is older than authentication. */

@@ -1,4 +1,5 @@
 /* Import: what is asked, and the file. Whatever the format, it is a tree of JSON first. */
+#include <ctype.h>
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
@@ -226,6 +227,10 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
             detail, ERR_BAD_REQUEST,
             "replace deletes every config that the file lacks, so it needs a prefix: "
             "give --below PREFIX (prefix= over REST), or an empty one for all configs");
+    if (m->replace && m->prefix.len && isalnum(m->prefix.data[m->prefix.len - 1]))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "replace would also delete the configs whose names only begin with this "
+                           "word; end the prefix with a separator, such as a slash");
     c->format = (int)a.format;
     m->no_bytes = !docfile_format_supports_binary(a.format);
     x->gathers = true;

@@ -78,16 +78,18 @@ static int check_names(const struct options *o, int64_t changed)
     return status;
 }
 
-static void warn_of_empty_prefix(const struct options *o)
+static int check_empty_prefix(const struct options *o)
 {
     const char *environment = option_text_or(o, "environment", "default");
     const char *prefix = o->n_args > 1 ? o->args[1] : "";
-    if (!cli_warn_if_unknown_environment(o, environment) &&
-        cli_prefix_has_no_keys(o, environment, prefix))
+    if (cli_warn_if_unknown_environment(o, environment))
+        return cli_error(EXIT_REFUSED, "nothing was rolled back");
+    if (cli_prefix_has_no_keys(o, environment, prefix))
         cli_error(EXIT_DONE,
                   "warning: environment %s has no %s of its own with the prefix \"%s\"; check "
                   "the prefix and --environment",
                   environment, o->of == &flag_command ? "flag" : "config", prefix);
+    return EXIT_DONE;
 }
 
 /* Warns if the rollback deletes anything. A user can easily type 1 (a revision) instead of v1 (a
@@ -125,7 +127,7 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
     if (status == EXIT_DONE && by_name)
         status = check_names(o, changed);
     else if (status == EXIT_DONE && !changed && option_flag(o, "prefix"))
-        warn_of_empty_prefix(o);
+        status = check_empty_prefix(o);
     if (status == EXIT_DONE && result)
         cli_print_batch_result(o, result);
     if (status == EXIT_DONE && by_name)

@@ -109,7 +109,10 @@ static enum source_state read_source_state(struct client *c)
     bool alarm = client_expect(c, ERR_OK);
     cli_mute_errors(hushed);
     buf_close(&request);
-    return status == EXIT_DONE ? SOURCE_CURRENT : alarm ? SOURCE_CORRUPT_ALARM : SOURCE_UNCONFIRMED;
+    /* Who may not read gets no snapshot either, and that refusal names the cause. */
+    return status == EXIT_DONE || client_was_denied(c) ? SOURCE_CURRENT
+           : alarm                                     ? SOURCE_CORRUPT_ALARM
+                                                       : SOURCE_UNCONFIRMED;
 }
 
 static bool accepts_stale(const struct options *o)

@@ -25,6 +25,13 @@ static bool next_entry(struct span *rest, struct entry *e)
            span_whole(rest, &e->since_ms);
 }
 
+/* Two exports of a project have the same name. An entry that names no real object tells which of
+ * them the record is about. */
+static bool is_origin(struct span key)
+{
+    return span_starts(key, SPAN("confman/" DIRECTORY_ORIGIN));
+}
+
 static void add_entry(struct buf *b, struct entry e)
 {
     buf_sized(b, e.key);
@@ -49,10 +56,19 @@ static struct change_set defined_objects(const struct directory_request *q, stru
 {
     struct change_set all = { .n = 0 };
     for (uint32_t i = 0; i < q->objects->n; i++)
-        change_set_add_item(&all, arena)->key =
-            ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
+        if (!span_starts(q->objects->items[i].text, SPAN(DIRECTORY_ORIGIN)))
+            change_set_add_item(&all, arena)->key =
+                ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
     change_set_sort_by_key(&all, arena);
     return all;
+}
+
+static struct span origin_of(const struct directory_request *q, struct arena *arena)
+{
+    for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
+        if (span_starts(q->objects->items[i].text, SPAN(DIRECTORY_ORIGIN)))
+            return ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
+    return SPAN_NONE;
 }
 
 static int64_t checksum_of(const struct change *x)
@@ -239,8 +255,11 @@ static void write_applied(struct jsonw *w, const struct directory_request *q, co
         kv_get(kv, ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name), 0);
     struct change_set own = { .n = 0 };
     struct entry e;
-    for (struct span rest = as_change(record).value; next_entry(&rest, &e);)
+    for (struct span rest = as_change(record).value; next_entry(&rest, &e);) {
         change_set_add_item(&own, arena)->key = e.key;
+        if (is_origin(e.key) && !span_equal(e.key, origin_of(q, arena)))
+            own.n = rest.len = 0;
+    }
     change_set_sort_by_key(&own, arena);
     jsonw_put_array(w, "applied");
     for (uint32_t i = 0; i < q->absent->n; i++) {
@@ -317,9 +336,14 @@ static struct entry renew(struct recorder *r, struct entry e)
 static struct span rewrite(struct recorder *r, struct span rest, bool own, struct arena *arena)
 {
     struct entry e;
+    struct span origin = SPAN_NONE;
     struct buf b;
     buf_open(&b, arena->alloc);
     while (next_entry(&rest, &e)) {
+        if (is_origin(e.key)) {
+            origin = e.key;
+            continue;
+        }
         struct change *x = change_set_find(&r->defined, e.key);
         /* An object keeps its entry while its deletion is only proposed. */
         bool leaves = own ? !x && !change_set_find(&r->q->changes, e.key) : x && r->q->forced;
@@ -336,6 +360,9 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
         if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, creates))
             add_entry(&b, renew(r, (struct entry){ .key = x->key }));
     }
+    origin = own && r->renewed ? origin_of(r->q, arena) : origin;
+    if (b.len && origin.len)
+        add_entry(&b, (struct entry){ .key = origin });
     return arena_take(arena, &b);
 }
 

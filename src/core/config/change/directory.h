@@ -8,6 +8,10 @@
 
 enum { DIRECTORIES_MAX = 1000, DIRECTORIES_BYTES_MAX = 16 << 20, DIRECTORY_NAME_MAX = 400 };
 
+/* Among a request's objects, a name with this prefix identifies the export that the directory began
+ * with. No environment can have such a name. */
+#define DIRECTORY_ORIGIN "env/#"
+
 struct directory_request {
     struct span name;
     const struct jdoc *objects; /* what the files define: store keys without "confman/" */

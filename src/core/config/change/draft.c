@@ -950,7 +950,7 @@ const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *k
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
     if (draft_user_has_ended_since(c->world, kv, *author, d.state_key))
-        return "the user who scheduled it has been deleted or disabled since";
+        return DRAFT_SCHEDULER_ENDED;
     c->consent->forced = d.forced;
     c->consent->now = d.now;
     publish(c, &d, kv, arena);

@@ -13,6 +13,7 @@ struct span draft_caller(const struct config_callbacks *callbacks);
 /* True if the user has been deleted or disabled since `act` was written. */
 bool draft_user_has_ended_since(const struct config_callbacks *callbacks, const struct kv *kv,
                                 struct span user, const struct kv_version *act);
+#define DRAFT_SCHEDULER_ENDED "the user who scheduled it has been deleted or disabled since"
 
 /* Returns the users who had seen a key of one of the draft's authors. */
 struct auth_names draft_key_holders(const struct config_callbacks *callbacks, const struct kv *kv,
