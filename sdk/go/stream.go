@@ -289,7 +289,8 @@ func (s *stream) failed(index int, err error, deadline time.Time) time.Duration 
 		s.reportOnce(err.Error(), denial)
 		return wait
 	}
-	if !s.started() && failure.Status == http.StatusBadRequest {
+	invalid := failure.Status == http.StatusBadRequest || failure.Code == "unknown_environment"
+	if !s.started() && invalid {
 		s.settle(fmt.Errorf("%s refused the subscription: %w", e.name, err))
 		return 0
 	}

@@ -43,6 +43,8 @@ class Application:
         self.cleanup = contextlib.ExitStack()   # of the current scenario
         self.driver = None
         self.secrets = []
+        for environment in self.parent, self.other:
+            self.call("PUT", "/v1/environments/" + environment, {})
         self.add_role()
         self.add_key()
         self.set_parent(self.parent)

@@ -253,12 +253,31 @@ def edited_cache_file(app):
 
 @scenario
 def mistyped_environment(app):
-    if app.language == "c":
-        pytest.skip("libconfman does not report the server's warnings")
-    driver = app.start(CONFMAN_ENVIRONMENT="mistyped", CONFMAN_TOKEN=None,
-                       CONFMAN_USER="root:" + PASSWORD)
-    assert driver.finish() == 1
-    assert "environment mistyped has no configs" in driver.output(), driver.output()
+    app.fails_to_start("there is no environment mistyped", CONFMAN_ENVIRONMENT="mistyped",
+                       CONFMAN_TOKEN=None, CONFMAN_USER="root:" + PASSWORD)
+
+
+@scenario
+def deleted_environment(app):
+    """A usable cache file does not hide it."""
+    name, cache = app.language + "-deleted", app.folder / "deleted-cache"
+    variables = dict(CONFMAN_ENVIRONMENT=name, CONFMAN_CACHE_FILE=str(cache), CONFMAN_TOKEN=None,
+                     CONFMAN_USER="root:" + PASSWORD)
+
+    def await_members():
+        for member in app.cluster.running():
+            app.call("GET", "/v1/config?limit=1&consistency=linearizable", member=member)
+    app.call("PUT", "/v1/environments/" + name, {})
+    app.write({(name, "app/timeout"): 1})
+    await_members()
+    driver = app.start(**variables)
+    driver.expect("config", timeout=1)
+    poll(cache.exists, bool, "the cache file is written")
+    assert driver.finish() == 0
+    app.write({(name, "app/timeout"): DELETE})
+    app.call("DELETE", "/v1/environments/" + name)
+    await_members()
+    app.fails_to_start("there is no environment " + name, **variables)
 
 
 @scenario

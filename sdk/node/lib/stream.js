@@ -180,6 +180,7 @@ class Stream {
     const { refused } = this.subscriber;
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
+    const invalid = statusOf(error) === 400 || codeOf(error) === "unknown_environment";
     const tooOld = messageOf(error) === TOO_OLD;
     // A member without a leader may be the only one that answers.
     if (codeOf(error) !== "no_leader" && !(refused && (tooOld || denied))) cluster.avoid(endpoint);
@@ -193,7 +194,7 @@ class Stream {
       outage.rounds = 2;
       return 0;
     }
-    if (refused && (denied || tooOld || statusOf(error) === 400)) {
+    if (refused && (denied || tooOld || invalid)) {
       await refused(error, true);
       this.settle();
       Object.assign(outage, { failures: 0, rounds: 1, causes: new Map() });
@@ -213,7 +214,7 @@ class Stream {
       const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject()}`, error);
       this.settle(failure);
       this.reportOnce(messageOf(error), failure);
-    } else if (!this.started && statusOf(error) === 400) {
+    } else if (!this.started && invalid) {
       this.settle(wrap(`${endpoint.name} refused the subscription`, error));
     } else if (!this.started) {
       // The start fails when every endpoint has been tried and the time is over.

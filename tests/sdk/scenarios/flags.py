@@ -131,6 +131,7 @@ def prepare_random_cases(cluster):
     """Returns the seed, the definitions, the cases, and the server's result for each case."""
     seed = int(os.environ.get("SEED", random.randrange(1 << 32)))
     source = RandomFlags(seed)
+    cluster.call("PUT", "/v1/environments/random", {})
     cluster.call("POST", "/v1/txn?environment=random", dict(changes=[
         dict(kind="flagset", value={"$evaluators": source.shared}),
         dict(key="app/timeout", value=1)]))

@@ -323,7 +323,8 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
             case "denied" or "error":
                 string code = message.Text("code") ?? type;
                 var error = ConfmanException.FromServer(
-                    0, code, $"{message.Text("detail")} ({code})");
+                    code == "unknown_environment" ? 400 : 0, code,
+                    $"{message.Text("detail")} ({code})");
                 if (type == "denied" || message.Field("id") is not null)
                 {
                     throw error;

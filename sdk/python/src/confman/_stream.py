@@ -32,6 +32,10 @@ class Ended(UnavailableError):
     """A member answers, but has ended the subscription, usually because it has no leader."""
 
 
+class UnknownEnvironment(ConfmanError):
+    """The environment does not exist. This is no outage, so a start does not use the cache file."""
+
+
 class Unsupported(ConfmanError):
     """The server does not offer the subscription, and the subscriber can do without it."""
 
@@ -214,6 +218,9 @@ class Stream:
             elif kind == "denied":
                 raise Denied(f"{endpoint} denied these credentials access to "
                              f"{self._subscriber._subject}: {message['detail']}")
+            elif kind == "error" and message.get("code") == "unknown_environment":
+                raise UnknownEnvironment(
+                    f"{endpoint} refused the subscription: {message['detail']}")
             elif kind == "error":
                 raise Ended(f"{endpoint} ended the subscription: {message['detail']}")
             elif kind == "view":    # Requests follow, so that they too leave a cut-off member.

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from ._errors import AuthError, ConfmanError, UnavailableError
 from ._listeners import ErrorListener, LoopListener, report, running_loop
-from ._stream import Message, Stream, Subscriber, Unsupported
+from ._stream import Message, Stream, Subscriber, UnknownEnvironment, Unsupported
 from ._transport import Response, Transport
 
 _ERRORS_MAX = 32
@@ -123,6 +123,8 @@ class Subscription(ABC):
             self._lost_at = time.monotonic()
         if error and not isinstance(error, Unsupported):
             self._note_error(error)
+        if isinstance(error, UnknownEnvironment):
+            self._invalid = error
         if isinstance(error, AuthError) or self._invalid or (self._loaded and self._offline):
             self._answered.set()
 

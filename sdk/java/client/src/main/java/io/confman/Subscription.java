@@ -298,6 +298,10 @@ final class Subscription {
             }
             case "denied" -> throw denial(current, detail);
             case "error" -> {
+                if (message.path("code").asText().equals("unknown_environment")) {
+                    throw new ConfmanException(Kind.INVALID,
+                            endpoint + " refused the subscription: " + detail, 400);
+                }
                 ConfmanException error =
                         new ConfmanException(Kind.UNAVAILABLE, endpoint + " reports: " + detail);
                 // The server tells a replaced connection that another one has its name.
