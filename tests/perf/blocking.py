@@ -47,7 +47,7 @@ used between two of its responses, so the load of the machine has little effect 
 # - Each request of a Vault token whose policies exceed the cache of 4 MiB: 0.5 s for 6 MB; 1.2 s if
 #   none of them is cached.
 # - A write that exhausts its budget among 198 environments, most of which have 7 ancestors: 0.6 to
-#   1 s; up to 1.3 s if their records were written as raw keys of 4 KB.
+#   1 s; up to 1.3 s if their records are raw keys of 4 KB from before release 0.5.
 # - An xDS response at the limit of route targets: 0.3 s.
 # - A change of a referenced secret, or the search for the clients of a rollout, with subscribers in
 #   198 environments that each use 5,000 configs with references: 7 to 270 ms. The search for a
@@ -235,6 +235,7 @@ def files(s: Server) -> None:
 
 
 def changes(s: Server) -> None:
+    s.add_environments("other")
     s.configs("d", 8, DENSE)
     s.configs("d", 8, [1] * len(DENSE), "other")
     s.configs("f", 4, FIELDS)
@@ -355,6 +356,7 @@ def others(s: Server) -> None:
     s.measure("/ofrep/v1/evaluate/flags", dict(context={}))
     s.measure("/ofrep/v1/evaluate/flags/f1", dict(context=FIELDS))
     s.measure("/v1/flags")
+    s.add_environments("large")
     for i in range(80):
         s.ask("PUT", f"/v1/flags/f{i}?environment=large", LARGE_FLAG)
     s.measure("/ofrep/v1/evaluate/flags?environment=large", dict(context={}))
@@ -452,13 +454,18 @@ def references(s: Server) -> None:
         for name in names:
             s.measure("/v1/secrets/" + name, dict(data=dict(a="b")), method="PUT")
 
-    s.put_raw("env/", {f"e{i}": '{"parent":"default"}' for i in range(198)})
+    s.fill("PUT", ((f"/v1/secrets/{name}", dict(data=dict(a="a")))
+                   for name in ("all", "last", "hub", "unreachable", "override")))
     s.put_raw("config/default/", {
-        "one": "1", "db": "${secret:secret/all}", "a/z": "${secret:secret/last}",
+        "one": "1", "db": "${secret:secret/all}", "a/z": "${secret:secret/last}", "missing": "1",
         "hub": "${one}" * 900 + "${secret:secret/hub}${missing}${secret:secret/unreachable}"})
     s.put_raw("config/e0/", {"db": "${secret:secret/override}"})
     for prefix, target in ("a", "${db}"), ("b", "${hub}"), ("c", "${one}"):
-        s.put_raw(f"config/default/{prefix}/", {f"k{i}": target for i in range(5000)})
+        s.fill("PUT", ((f"/v1/config/{prefix}/k{i}", dict(value=target)) for i in range(5000)))
+    status, text = s.ask("DELETE", "/v1/config/missing?force=true")
+    assert status < 300, text
+    # These come last, because the writes above could not be validated for so many environments.
+    s.put_raw("env/", {f"e{i}": '{"parent":"default"}' for i in range(198)})
     with contextlib.ExitStack() as stack:
         for i in range(198):
             s.subscribe(stack, f"prefix=a/&secrets=true&environment=e{i}", b"subscribed")
@@ -473,10 +480,11 @@ def references(s: Server) -> None:
 
 
 def environments(s: Server) -> None:
+    s.add_environments("e0")
     s.configs("d", 120, 1, "e0")
     s.configs("one", 1, 1, "e0")
     s.configs("refs", 1, "${one/k0}" * 1000, "e0")
-    s.put_raw("env/", {f"e{i}": encode(dict(parent=f"e{min(i - 1, 6)}", more=[0] * 2000)).decode()
+    s.put_raw("env/", {f"e{i}": json.dumps(dict(parent=f"e{min(i - 1, 6)}"))
                        for i in range(1, 198)})
     s.measure("/v1/config/refs/k0?resolve=true&environment=e7")
     s.measure("/v1/txn?environment=e0",
@@ -501,7 +509,8 @@ def targets(s: Server) -> None:
     names = [f"default/s{i}" for i in range(1024)]
     routes = [dict(path=f"/{i}", to={f"t{i}-{k}": 6 if k else 10 for k in range(16)},
                    mirror={f"m{i}-{k}": 1 for k in range(16)}) for i in range(64)]
-    s.put_raw("config/mesh/mesh/traffic/", dict.fromkeys(names, json.dumps(dict(routes=routes))))
+    s.fill("PUT", ((f"/v1/config/mesh/traffic/{name}?environment=mesh&force=true",
+                    dict(value=dict(routes=routes))) for name in names))
     s.observe("xDS: all clusters", lambda: fetch(mesh_kit.CLUSTERS))
     s.observe("xDS: named clusters", lambda: fetch(mesh_kit.CLUSTERS, *names))
     s.observe("xDS: routes", lambda: fetch(mesh_kit.ROUTES, *names))

@@ -230,6 +230,7 @@ def guarded_configs(server: Server, size: int) -> Iterator[Any]:
         ("guards", dict(approvals=1, environments=["e%d" % (i % 3)])),
         ("schemas", dict(type="number")))]
     steps = KINDS["configs"](server, size)
+    server.ask("rest", [("PUT", "/v1/environments/e%d" % i, {}) for i in range(3)])
     yield next(steps, None)
     server.ask("rest", rules)
     yield from steps

@@ -63,6 +63,7 @@ def measure(options, file):
     with Cluster(options.nodes) as cluster:
         leader = cluster.leader()
         asked = next((m for m in cluster.members.values() if m is not leader), leader)
+        cli(asked, "environment", "set", "other")
         cli(asked, "config", "set", "one", "1", "--environment", "other")
         alone, beside = [], []
         with reading(asked, alone):
