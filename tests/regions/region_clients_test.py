@@ -148,6 +148,7 @@ class TwoRegions(unittest.TestCase):
 
     def test_a_lost_session_is_told_once(self):
         self.all.join()
+        eventually(lambda: self.us.count("confman/migrated"), "the home's own write has arrived")
         self.us.door.stop()
         token = self.eu.do("PUT", "config/k", dict(value=1)).headers[SESSION]
         self.eu.door.kill()
@@ -163,7 +164,7 @@ class TwoRegions(unittest.TestCase):
     def test_an_import_that_deletes_much_has_to_be_confirmed(self):
         self.all.join()
         self.us.do("POST", "import?format=json", {"k%d" % i: i for i in range(1500)})
-        path = "import?format=json&replace=true"
+        path = "import?format=json&replace=true&prefix="
         self.assertEqual(self.us.ask("POST", path, dict(k0=0)).status, 428)
         self.us.do("POST", path + "&confirm_deletions=1499", dict(k0=0))
         self.assertEqual(len(self.eu.get("config")["items"]), 1)

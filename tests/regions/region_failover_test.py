@@ -202,7 +202,9 @@ class LostRegion(unittest.TestCase):
             us.do("PUT", "config/app/key", dict(value="new"))
             us.do("PUT", "guards/app/", dict(approvals=1))
         draft = f"drafts/{eu.do('POST', 'regions:recover', {}).json['drafts'][0]['id']}"
-        us.do("POST", draft + ":approve", {}, authorization=dev)
+        refused = us.ask("POST", draft + ":approve", {}, authorization=dev)
+        self.assertEqual(refused.status, 403)
+        self.assertIn("authors cannot approve", refused.json["detail"])
         found = us.get(draft)
         self.assertEqual((found["approvals"]["needed"], found["approvals"]["given"]), (1, []))
         self.assertEqual((found["changes"][0]["value"], found["changes"][0]["type"]),

@@ -893,6 +893,7 @@ class Quorum(Regions):
 
     def test_an_unknown_outcome_can_be_asked_for(self):
         eu, us = self.regions(eu=1, us=1)
+        eventually(lambda: us.count("confman/migrated"), "the home's own write has arrived")
         us.door.stop()
         us.door.args.append("--store-bytes-max=1")  # it answers, and takes no record
         us.door.start()

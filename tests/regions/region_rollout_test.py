@@ -145,10 +145,10 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             "POST", "rollouts", dict(what, bake_s=600, waves=[{}])).json["id"]
 
     # What the old and the new home do, and the final states of the rollout and the draft.
-    cases = [("abort", "pause", "undone", None), ("abort", "pause", "undone", "failed"),
-             ("abort", "finish", "undone", "failed"), ("finish", "pause", "done", "published"),
-             ("finish", "abort", "undone", "failed"), ("pause", "pause", "paused", "rolling"),
-             ("finish", "overwrite", "undone", "failed")]
+    cases = [("abort", "pause", "undone", None), ("abort", "pause", "undone", "rejected"),
+             ("abort", "finish", "undone", "rejected"), ("finish", "pause", "done", "published"),
+             ("finish", "abort", "undone", "rejected"), ("pause", "pause", "paused", "rolling"),
+             ("finish", "overwrite", "undone", "rejected")]
     with Federation(args=QUICK, eu=1, us=1) as federation:
         eu, us = federation.join()
         eventually(lambda: eu.get("regions")["upgraded"] and us.get("regions")["upgraded"])
@@ -179,7 +179,7 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             eventually(lambda: region.get(lost)["state"] == "undone")
             assert region.get(won)["state"] != "undone"
             eventually(lambda: region.get(outdated)["state"] == "undone")
-            assert region.get(f"drafts/{edited}")["state"] == "failed"
+            assert region.get(f"drafts/{edited}")["state"] == "rejected"
         eventually(lambda: not {"k0", "k1"} & set(client.values))
         # The tick that adopted a completion must not have revived an aborted rollout.
         assert [us.get(path)["state"] for path in paths] == [case[2] for case in cases]

@@ -105,18 +105,18 @@ class Table(unittest.TestCase):
 
         def rule() -> tuple[str, list[str]]:
             self.all.settle()
-            eventually(lambda: any(prefix(r, "people/")["writable"] for r in (us, eu)))
-            return prefix(eu, "people/")["policy"], prefix(eu, "people/")["regions"]
-        eu.cli("region", "share", "people/", "replicated", "eu", "us")
-        eu.cli("put", "people/ann", "Oslo")
+            eventually(lambda: any(prefix(r, "staff/")["writable"] for r in (us, eu)))
+            return prefix(eu, "staff/")["policy"], prefix(eu, "staff/")["regions"]
+        eu.cli("region", "share", "staff/", "replicated", "eu", "us")
+        eu.cli("put", "staff/ann", "Oslo")
         for region, policy in (eu, "home"), (ap, "replicated"):
             rule()
-            region.cli("region", "share", "people/", policy, "--force")
+            region.cli("region", "share", "staff/", policy, "--force")
             assert rule() == (policy, ["eu", "us"])
-        self.assertEqual(ap.ask("GET", "keys/people/ann").status, 421)
-        eu.do("POST", "regions:share?force=true", dict(prefix="people/", regions=["*"]))
+        self.assertEqual(ap.ask("GET", "keys/staff/ann").status, 421)
+        eu.do("POST", "regions:share?force=true", dict(prefix="staff/", regions=["*"]))
         assert rule() == ("replicated", ["eu", "us", "ap"])
-        ap.sees("people/ann", "Oslo")
+        ap.sees("staff/ann", "Oslo")
 
     def test_a_prefix_is_corrected(self):
         eu, us, ap = self.eu, self.us, self.ap

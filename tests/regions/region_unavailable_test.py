@@ -157,7 +157,7 @@ class Leaving(unittest.TestCase):
         eu, us = both.join()
         eu.cli("region", "share", "r/", "replicated")
         eventually(lambda: eu.ask("PUT", "keys/r/k", "v").status == 200)
-        eu.do("PUT", "config/k", dict(value=1))
+        eu.do("PUT", "config/k", dict(value="first"))
         both.settle()
         before = us.get("config")["revision"]
         us.do("PUT", "keys/local", "v")

@@ -3,6 +3,7 @@ releases."""
 import http.client
 import itertools
 import os
+import shutil
 import threading
 import unittest
 from unittest import mock
@@ -179,3 +180,22 @@ def test_the_home_region_is_upgraded_last():
         eu.do("DELETE", "config/shop/host?environment=prod")
         eventually(lambda: sources(us) != OWN)
         assert sources(eu) == sources(us) == []
+
+
+@pytest.mark.check
+@pytest.mark.parametrize("home_is_new", [False, True])
+def test_an_upgraded_empty_cluster_can_become_a_region(home_is_new):
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.ready()
+        for region in (us,) if home_is_new else (eu, us):
+            region.door.stop()
+            shutil.rmtree(region.door.data)
+            region.door.args += HOLD_LEGACY
+            region.door.start().wait_ready()
+            upgrade_from_legacy(region)
+            eventually(lambda: region.count("confman/migrated"))
+        federation.join()
+        eu.cli("config", "set", "k", "v")
+        eventually(lambda: us.ask("GET", "config/k").status == 200)
+        assert us.get("cluster")["migrated"]
+        assert "entries repaired: 0" in eu.cli("region", "repair", "us")

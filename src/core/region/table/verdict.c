@@ -237,15 +237,16 @@ struct search {
 /* Scan callback that stops at the first key under the prefix. If search.leases is set, the key must
  * also have a lease.
  *
- * Keys that are never replicated do not count. Neither do the seal's records (KEYS_SEAL): every
- * unsealed cluster has them, and the home region's records will replace them. */
+ * Keys that are never replicated do not count. Neither do KEYS_SEAL and KEYS_MIGRATED: every
+ * unsealed or upgraded cluster has them, and the home region's records will replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;
     if (!span_starts(key, x->prefix))
         return false;
     int row = keys_find_reserved_prefix(key);
-    if (row < 0 || (keys_rows[row].region != KEYS_REGION_LOCAL && row != KEYS_SEAL))
+    if (row < 0 ||
+        (keys_rows[row].region != KEYS_REGION_LOCAL && row != KEYS_SEAL && row != KEYS_MIGRATED))
         x->found = !x->leases || kv_lease(v);
     return !x->found;
 }
