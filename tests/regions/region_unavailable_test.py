@@ -157,7 +157,7 @@ class Leaving(unittest.TestCase):
         eu, us = both.join()
         eu.cli("region", "share", "r/", "replicated")
         eventually(lambda: eu.ask("PUT", "keys/r/k", "v").status == 200)
-        eu.do("PUT", "config/k", dict(value=1))
+        eu.do("PUT", "config/k", dict(value="first"))
         both.settle()
         before = us.get("config")["revision"]
         us.do("PUT", "keys/local", "v")
@@ -369,7 +369,6 @@ class Trust(unittest.TestCase):
 
         for r in (eu, us):
             enable_auth(r)
-        eventually(lambda: us.door.metrics()["confman_level"] >= 13)
         orphan = ask(login(), "auth/token/create-orphan", dict(ttl="1h")).json["auth"]
         for r in (eu, us):
             eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))

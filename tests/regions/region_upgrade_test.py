@@ -1,6 +1,7 @@
 """Regions that are upgraded one at a time: under load, and what an old region may do."""
 import http.client
 import itertools
+import shutil
 import threading
 
 import pytest
@@ -138,3 +139,23 @@ def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
     upgrade(eu)
     eventually(lambda: us.get("cluster")["migrated"])
     assert sources(eu) == sources(us) == OWN
+
+
+@pytest.mark.check
+@pytest.mark.parametrize("home_is_new", [False, True])
+def test_an_upgraded_empty_cluster_can_become_a_region(home_is_new):
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.ready()
+        for region in (us,) if home_is_new else (eu, us):
+            region.door.stop()
+            shutil.rmtree(region.door.data)
+            region.door.args += ["--hold-level", "32"]
+            region.door.start().wait_ready()
+            del region.door.args[-2:]
+            upgrade(region)
+            eventually(lambda: region.count("confman/migrated"))
+        federation.join()
+        eu.cli("config", "set", "k", "v")
+        eventually(lambda: us.ask("GET", "config/k").status == 200)
+        assert us.get("cluster")["migrated"]
+        assert "entries repaired: 0" in eu.cli("region", "repair", "us")

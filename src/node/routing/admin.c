@@ -63,7 +63,7 @@ bool routing_reject_if_outdated(struct routing_call_state *x, struct span region
     struct jdoc_fault fault;
     if (!forward_step_succeeded(x) ||
         jdoc_read_large(x->answer->body, &x->call->arena, &status, &fault) != ERR_OK ||
-        replica_supports_version(jdoc_get_uint(status, "level", 0)))
+        replica_supports_version((uint64_t)jdoc_get_uint(status, "level", 0)))
         return false;
     reject_outdated(x->call, region);
     return true;
