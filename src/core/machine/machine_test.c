@@ -607,7 +607,6 @@ TEST(machine_compaction_keeps_history)
     EXPECT(put(&b, config, "0", 0) == ERR_OK && put(&b, config, "1", 0) == ERR_OK);
     EXPECT(compact(&b, 3, 0, 0) == ERR_OK && history(&b, config) == 1);
     EXPECT(put(&b, older, "0", 0) == ERR_OK && put(&b, older, "1", 0) == ERR_OK);
-    struct request late = { .type = REQUEST_COMPACT, .compact = { .keep_versions = 1 } };
     EXPECT(!kv_is_retention_enabled(b.m.kv));
     EXPECT(raise_level(&b, MACHINE_LEVEL) == ERR_OK && kv_is_retention_enabled(b.m.kv));
     for (const char *value = "234"; *value; value++)

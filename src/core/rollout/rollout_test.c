@@ -30,7 +30,7 @@ static void setup(const char *members, int units)
     arena_open(&arena, &heap);
     r = (struct rollout){ .id = 1 };
     memory = (struct rollout_leader_state){ 0 };
-    census = (struct rollout_census){ .limits = true };
+    census = (struct rollout_census){ 0 };
     facts = (struct rollout_inputs){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
     const char *text =
         arena_format(&arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
@@ -174,14 +174,6 @@ TEST(rollout_a_refill_obeys_the_limit_on_restarts)
     for (int i = 0; i < 20 && r.state.phase != ROLLOUT_DONE; i++)
         step(r.plan.bake_s * 1000);
     EXPECT(r.state.phase == ROLLOUT_DONE);
-}
-
-TEST(rollout_a_wave_has_no_limit_during_an_upgrade)
-{
-    setup(HALF, 10);
-    census.limits = false;
-    step(1);
-    EXPECT(r.state.units == 5 && !r.state.selection.limited);
 }
 
 TEST(rollout_hours)

@@ -128,7 +128,7 @@ static void take_census(void)
             c.flags |= ROLLOUT_LEFT_LATELY;
         rollout_encode_client_status(&c, &b);
     }
-    census = (struct rollout_census){ .limits = true };
+    census = (struct rollout_census){ 0 };
     CHECK(rollout_census_add_encoded_clients(&census, arena_take(&scratch, &b), &scratch));
     rollout_census_sort_and_dedup(&census, &scratch);
 }

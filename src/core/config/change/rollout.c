@@ -332,13 +332,19 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 
 /* Returns an error message if the requested rollout plan is not gradual enough to satisfy a guard,
  * or NULL. */
-static const char *check_staged(const struct rollout_plan *p)
+static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
     if ((p->n_waves && !guard_rollout_wave_qualifies_as_canary(p->waves)) ||
         (flags_from < p->n_waves && !guard_rollout_wave_qualifies_as_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
+    /* If the plan lists "reporters", a wave's size counts only those users' clients. A wave that
+     * looks small could then reach nearly all clients of other users. A running rollout may lack
+     * the cap that prevents this (`wave_limits`), and must then have begun by label. */
+    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
+        !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
+        return "a guard requires a rollout in stages: begin with a wave that selects by label";
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         return "a guard requires a rollout in stages: bake for at least 10 seconds, add a gate, or "
                "have a user with the verb approve start it";
@@ -350,7 +356,7 @@ static bool meets_minimum(struct rollout_start *s, const struct kv *kv, struct a
                           struct change_outcome *out)
 {
     const struct rollout_plan *p = &s->rollout.plan;
-    const char *why = check_staged(p);
+    const char *why = check_staged(p, true);
     if (!why && (!p->n_waves || p->waves->count <= 1))
         return true;
     struct guard_requirements demands = guard_find_demands(s->set, kv, GUARD_ROLLOUT, arena);
