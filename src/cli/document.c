@@ -6,6 +6,7 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 #include "wire/dotenv/dotenv.h"
 
 static const char *shown_name(const char *path)
@@ -39,7 +40,7 @@ static enum docfile_format choose_format(const char *path, struct span text, str
     enum docfile_format format;
     struct docfile file;
     if (!docfile_format_of_path(path, &format))
-        return docfile_detect_json_or_yaml_format(text, arena->alloc);
+        return docfile_detect_json_or_yaml_format(text);
     if (format == DOCFILE_JSON ||
         (format == DOCFILE_YAML &&
          docfile_read(text, (struct docfile_options){ .format = format }, arena, &file) == ERR_OK))
@@ -47,17 +48,21 @@ static enum docfile_format choose_format(const char *path, struct span text, str
     return docfile_read(text, json, arena, &file) == ERR_OK ? DOCFILE_JSON : format;
 }
 
-static int convert(const char *path, struct span text, struct buf *json)
+static int convert(const char *path, struct span bytes, struct buf *json)
 {
     static const char *const names[DOCFILE_FORMAT_COUNT] = {
         [DOCFILE_JSON] = "JSON", [DOCFILE_YAML] = "YAML", [DOCFILE_TOML] = "TOML"
     };
     struct docfile file;
     struct arena arena;
+    struct span text;
     int status = EXIT_DONE;
     arena_open(&arena, json->alloc);
+    const char *why = charset_decode(bytes, NULL, &arena, &text);
     struct docfile_options options = { .format = choose_format(path, text, &arena) };
-    if (!names[options.format]) {
+    if (why) {
+        status = cli_error(EXIT_USAGE, "%s: %s", shown_name(path), why);
+    } else if (!names[options.format]) {
         status = cli_error(EXIT_USAGE,
                            "%s: the format %s is not supported here, because all its values "
                            "are text; use JSON, YAML or TOML",

@@ -138,6 +138,23 @@ name: far
 ---
 '''
 
+PRICE = "Zürich 5 €"
+SAMPLES = {
+    "json": '{"a": "@",\n"b": "x\\ny"}\n',
+    "yaml": "a: @\nb: |\n  x\n  y\n",
+    "env": "a='@'\nb='x\ny'\n",
+    "properties": "a=@\nb=x\\\n  y\n",
+    "toml": 'a = "@"\nb = """\nx\ny"""\n',
+    "xml": "<r>\n<a>@</a>\n<b>x\ny</b></r>\n",
+    "configmap": "apiVersion: v1\nkind: ConfigMap\ndata:\n  a: @\n  b: |\n    x\n    y\n",
+    "ini": "[s]\na = @\nb = x\n  y\n",
+    "ini-php": '[s]\na = "@"\nb = "x\ny"\n',
+    "ini-mysql": "[s]\na = @\nb\n",
+    "ini-uwsgi": "[s]\na = @\nb\n",
+    "ini-supervisord": "[s]\na = @\nb = x\n  y\n",
+    "ini-python": "[s]\na = @\nb = x\n  y\n",
+}
+
 
 class FileFormatsTest(History):
     """Files in every format that `confman import` reads, and YAML or comments where JSON is
@@ -185,6 +202,32 @@ class FileFormatsTest(History):
                     self.assertEqual(self.bring(name, saved), "")
                     self.assertEqual(self.stored(), expected)
 
+    def test_no_encoding_or_line_end_is_misread(self):
+        def send(form, data):
+            return self.call("POST", "/v1/import?replace=true&format=%s&prefix=%s"
+                             % (form, self.name("f/")), "-H", "Content-Type: text/plain", body=data)
+
+        for form, sample in SAMPLES.items():
+            text = sample.replace("@", PRICE)
+            self.done(send(form, text.encode()))
+            expected = self.stored()
+            self.assertIn(PRICE, json.dumps(expected, ensure_ascii=False))
+            read = [(mark + text.replace("\n", end)).encode(encoding)
+                    for mark, encoding in (("", "utf-8"), ("\ufeff", "utf-8"),
+                                           ("\ufeff", "utf-16-le"), ("\ufeff", "utf-16-be"))
+                    for end in ("\n", "\r\n", "\r")]
+            refused = [text.encode("utf-16-le"), text.encode("utf-16-be"), text.encode("utf-32"),
+                       text.encode("utf-16")[:-1]]
+            (read if form == "properties" else refused).append(text.encode("cp1252"))
+            for data in read:
+                with self.subTest(form, data=data):
+                    self.done(send(form, data))
+                    self.assertEqual(self.stored(), expected)
+            for data in refused:
+                with self.subTest(form, data=data):
+                    self.assertRegex(self.problem(send(form, data), 400)["detail"],
+                                     r"line \d+, column \d+: .*save .* as UTF-8")
+
     def test_a_small_file_that_aliases_expand_to_many_configs(self):
         text = "a: &a {%s}\n" % ", ".join("k%d: 01" % i for i in range(50))
         text += "".join("b%d: *a\n" % i for i in range(99))
@@ -195,8 +238,11 @@ class FileFormatsTest(History):
     def test_latin_1(self):
         self.assertIn("ISO 8859-1", self.bring("a.properties", b"a=caf\xe9\n"))
         self.assertEqual(self.stored(), {"a": "café"})
-        for other in (b"a=\x80\n", b"a=caf\xe9\nb=caf\xc3\xa9\n"):
-            self.assertIn("not UTF-8", self.bring("a.properties", other, status=1))
+        self.assertIn("Windows-1252", self.bring("a.properties", b"a=5 \x80\n"))
+        self.assertEqual(self.stored(), {"a": "5 €"})
+        for other, why in ((b"a=\x81\n", "line 1, column 3: this is not Windows-1252"),
+                           (b"a=caf\xe9\nb=caf\xc3\xa9\n", "line 1, column 6: this is not UTF-8")):
+            self.assertIn(why, self.bring("a.properties", other, status=1))
 
     def test_numbers_that_lose_their_spelling(self):
         words = "01234 0755 +49123 1.10 1e3 0x1F 9007199254740993".split()

@@ -156,7 +156,7 @@ class RenderingTest(TemplateCase):
     def test_encodings(self):
         self.config("host", "h")
         text = "caf\u00e9 {{config.host}}\r\n"
-        self.assertIn(".tpl:1: this is not UTF-8",
+        self.assertIn(".tpl: line 1, column 4: this is not UTF-8",
                       self.once(self.template(text, encoding="cp1252"), status=2))
         self.once(self.template(text, encoding="utf-16"))
         self.assertEqual(read_lines(self.out), ["caf\u00e9 h"])

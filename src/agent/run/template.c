@@ -9,9 +9,9 @@
 #include "base/hash.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 #include "io/process/process.h"
 #include "wire/mustache/mustache.h"
-#include "wire/text/text.h"
 
 enum { SERVICES_MAX = 256, WARNINGS_BYTES = 2000 };
 
@@ -49,14 +49,12 @@ static int report(const struct template_file *f, size_t line, struct span name, 
 
 static int read_source(const struct template_file *f, struct arena *arena, struct span *text)
 {
-    struct buf bytes, scratch;
+    struct buf bytes;
     const char *why;
-    size_t line;
     FILE *file = fopen(f->source, "re");
     if (!file)
         return cli_error(EXIT_USAGE, "run: template %s: %s", f->source, strerror(errno));
     buf_open(&bytes, &cli_heap);
-    buf_open(&scratch, &cli_heap);
     uint8_t *room = buf_room(&bytes, MUSTACHE_BYTES_MAX + 1);
     bytes.len = fread(room, 1, MUSTACHE_BYTES_MAX + 1, file);
     int status = EXIT_DONE;
@@ -64,13 +62,12 @@ static int read_source(const struct template_file *f, struct arena *arena, struc
         status = cli_error(EXIT_USAGE, "run: template %s: %s", f->source, strerror(errno));
     else if (bytes.len > MUSTACHE_BYTES_MAX)
         status = cli_error(EXIT_USAGE, "run: template %s is larger than 1 MiB", f->source);
-    else if (text_normalize_to_utf8_and_lf(buf_all(&bytes), &scratch, text, &why, &line) != ERR_OK)
-        status = report(f, line, SPAN_NONE, why);
+    else if ((why = charset_decode(buf_all(&bytes), NULL, arena, text)) != NULL)
+        status = cli_error(EXIT_USAGE, "run: template %s: %s", f->source, why);
     else
         *text = arena_copy(arena, *text);
     fclose(file);
     buf_close(&bytes);
-    buf_close(&scratch);
     return status;
 }
 

@@ -11,9 +11,9 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 #include "io/file/file.h"
 #include "io/x509/x509.h"
-#include "wire/text/text.h"
 
 static const char *const names[] = { "identity.pem", "identity.key", "roots.pem", "crl.pem",
                                      "state" };
@@ -33,16 +33,13 @@ struct span sidecar_read_file(const char *dir, const char *name, struct arena *a
 
 int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span *out)
 {
-    struct buf raw, converted;
+    struct buf raw;
     struct span text = SPAN_NONE;
     const char *why;
-    size_t line;
     buf_open(&raw, arena->alloc);
-    buf_open(&converted, arena->alloc);
     int status = door_file(path, &raw);
-    if (status == EXIT_DONE &&
-        text_normalize_to_utf8_and_lf(buf_all(&raw), &converted, &text, &why, &line) != ERR_OK)
-        status = cli_error(EXIT_USAGE, "%s:%zu: %s", path, line, why);
+    if (status == EXIT_DONE && (why = charset_decode(buf_all(&raw), NULL, arena, &text)) != NULL)
+        status = cli_error(EXIT_USAGE, "%s: %s", path, why);
     while (text.len && text.data[text.len - 1] <= ' ')
         text.len--;
     while (text.len && text.data[0] <= ' ')
@@ -51,7 +48,6 @@ int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span
         status = cli_error(EXIT_USAGE, "%s is empty", path);
     *out = span_of(arena_text(arena, text), text.len);
     buf_close(&raw);
-    buf_close(&converted);
     return status;
 }
 

@@ -7,9 +7,11 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 #include "io/loop/loop.h"
 #include "io/monitor/monitor.h"
 #include "wire/docfile/docfile.h"
+#include "wire/text/text.h"
 
 #define POD_ACCOUNT "/var/run/secrets/kubernetes.io/serviceaccount/"
 
@@ -55,10 +57,11 @@ static json_t *read_kubeconfig(const char *path, struct arena *arena)
     json_t *config = NULL;
     buf_open(&text, &cli_heap);
     if (door_file(path, &text) == EXIT_DONE) {
-        struct docfile_options how = { .format = docfile_detect_json_or_yaml_format(buf_all(&text),
-                                                                                    &cli_heap),
+        struct span utf8;
+        file.why = charset_decode(buf_all(&text), NULL, arena, &utf8);
+        struct docfile_options how = { .format = docfile_detect_json_or_yaml_format(utf8),
                                        .numbers_as_text = true };
-        enum err e = docfile_read(buf_all(&text), how, arena, &file);
+        enum err e = file.why ? ERR_BODY_NOT_JSON : docfile_read(utf8, how, arena, &file);
         buf_reset(&text);
         if (e == ERR_OK)
             jdoc_write(file.root, &text);
@@ -149,9 +152,7 @@ static bool load_credentials(struct kube_api *k)
     if (!load(k, "certificate-authority", &f->ca_text) || !load(k, "tokenFile", &token) ||
         !load(k, "client-certificate", &f->cert_text) || !load(k, "client-key", &f->key_text))
         return false;
-    token = token.len ? token : jsonr_get_text(k->settings, "token");
-    if (span_starts(token, SPAN("\xef\xbb\xbf")))
-        token = span_from(token, 3);
+    token = text_without_mark(token.len ? token : jsonr_get_text(k->settings, "token"));
     while (token.len && token.data[token.len - 1] <= ' ')
         token.len--;
     for (size_t i = 0; i < token.len; i++)

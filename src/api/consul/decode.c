@@ -1,6 +1,7 @@
 /* Decodes the fields of JSON objects, driven by tables. */
 #include "api/consul/decode.h"
 #include "base/format.h"
+#include "wire/text/text.h"
 
 enum { NS_PER_MS = 1000000 };
 
@@ -181,10 +182,7 @@ bool consul_parse_json_body(struct consul_request_parser *r, const struct jdoc *
 {
     struct jdoc_fault error;
     struct jdoc *doc;
-    struct span body = r->http->body;
-    /* Skip a UTF-8 byte order mark, which some editors write. */
-    if (span_starts(body, SPAN("\xef\xbb\xbf")))
-        body = span_from(body, 3);
+    struct span body = text_without_mark(r->http->body);
     if (!http_trim(body).len)
         return consul_reject_request(r, 400, "Request decode failed: EOF");
     enum err e = jdoc_read(body, r->arena, &doc, &error);

@@ -8,6 +8,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "wire/hcl/hcl.h"
+#include "wire/text/text.h"
 
 struct source {
     struct consul_request_parser r;
@@ -509,7 +510,7 @@ bool consul_parse_definitions(struct span text, enum consul_source source, struc
 {
     struct source s;
     open_source(&s, arena);
-    s.text = without_prefix(text, SPAN("\xef\xbb\xbf"));
+    s.text = text_without_mark(text);
     s.token = token;
     s.kind = source;
     s.out = out;

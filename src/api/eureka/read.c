@@ -2,6 +2,7 @@
 #include "api/eureka/eureka_int.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
+#include "wire/text/text.h"
 #include "wire/xml/xml.h"
 
 const char *const eureka_text_names[EUREKA_TEXTS] = {
@@ -182,7 +183,7 @@ static const char *missing_field_error(const struct eureka_info *info, bool cent
 static enum err read_document(const struct http_request *http, struct arena *arena,
                               struct jdoc **out, const char **detail)
 {
-    struct span type = SPAN_NONE, text = http->body, mark = SPAN("\xef\xbb\xbf");
+    struct span type = SPAN_NONE, text = http->body;
     struct jdoc_fault error;
     char why[XML_WHY_MAX];
     struct buf json;
@@ -200,8 +201,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
     }
     if (e != ERR_OK)
         return e;
-    text = span_starts(text, mark) ? span_from(text, mark.len) : text;
-    e = jdoc_read(text, arena, out, &error);
+    e = jdoc_read(text_without_mark(text), arena, out, &error);
     *detail = e == ERR_BODY_NOT_JSON ? error.why : NULL;
     return e;
 }

@@ -10,6 +10,7 @@
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
+#include "wire/text/text.h"
 
 enum { NAME_QUOTED_MAX = 200, MAP_MAX = 64, MAP_KEY_MAX = 128, MAP_VALUE_MAX = 512 };
 
@@ -409,11 +410,10 @@ json_t *vault_parse_params(const struct http_request *http, enum vault_method me
 {
     /* The parser's error message is never shown, because it could quote a secret. */
     char unused[JSONR_WHY_MAX];
-    struct span text = http_trim(http->body);
+    struct span text = text_without_mark(http_trim(http->body));
     struct query q = { route->fields, NULL };
     bool exact = route->fields[0] == '*' || route->op == VAULT_DATA;
     enum err e = ERR_OK;
-    text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0);
     if (method != VAULT_POST && method != VAULT_PATCH) {
         q.out = json_object();
         e = http_query_each(http->query, arena, add_query_param, &q);

@@ -15,8 +15,8 @@
 #include "cli/door.h"
 #include "core/config/config.h"
 #include "core/project/project.h"
+#include "io/charset/charset.h"
 #include "wire/docfile/docfile.h"
-#include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
 
 struct loader {
@@ -244,20 +244,12 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
                           bool is_manifest)
 {
     struct directory_command *r = l->run;
-    struct docfile doc;
-    struct buf converted;
-    const char *why;
-    size_t line;
-    if (docfile_read(file->text, (struct docfile_options){ .format = format }, r->arena, &doc) !=
-        ERR_OK) {
+    struct docfile_options options = { .format = format };
+    struct docfile doc = { .why = charset_decode(file->text, NULL, r->arena, &file->text) };
+    if (doc.why || docfile_read(file->text, options, r->arena, &doc) != ERR_OK) {
         refuse_path(r, file->path, doc.why ? doc.why : "has too many values; split it");
         return;
     }
-    buf_open(&converted, &cli_heap);
-    if (text_normalize_to_utf8_and_lf(file->text, &converted, &file->text, &why, &line) == ERR_OK &&
-        converted.len)
-        file->text = arena_copy(r->arena, file->text);
-    buf_close(&converted);
     l->file = file;
     bool only_header = jdoc_get(doc.root, "environment") && doc.root->n == 1;
     if ((doc.root->type == JDOC_NULL || only_header) && !is_manifest)

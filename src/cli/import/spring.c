@@ -16,6 +16,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 #include "io/file/file.h"
 #include "wire/text/text.h"
 
@@ -456,54 +457,35 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
     return NULL;
 }
 
-/* True if the file must be decoded as ISO 8859-1, which Spring uses for properties files. A file
- * with a byte order mark is read as Unicode instead, or the mark would become part of the first
+/* Spring reads properties files as ISO 8859-1, and would make a byte order mark part of the first
  * name. */
-static bool is_latin1(struct repository *r, const struct source_file *f, struct span bytes)
+static const char *decode_properties(struct repository *r, const struct source_file *f,
+                                     struct span bytes, struct span *text)
 {
-    size_t ascii = 0;
-    while (ascii < bytes.len && bytes.data[ascii] < 0x80)
-        ascii++;
-    if (f->extension != PROPERTIES || ascii == bytes.len)
-        return false;
-    bool marked = span_starts(bytes, SPAN("\xef\xbb\xbf")) ||
-                  span_starts(bytes, SPAN("\xff\xfe")) || span_starts(bytes, SPAN("\xfe\xff"));
-    if (marked)
+    if (text_marked_encoding(bytes))
         import_print_note_about_config(
             r->h, span_text(f->path),
             "is read as Unicode because of its byte order mark, unlike in Spring");
-    else if (utf8_valid(bytes))
+    else if (text_has_multibyte_utf8(bytes))
         import_print_note_about_config(
             r->h, span_text(f->path),
             "looks like UTF-8, but is read as ISO 8859-1, as in Spring; write "
             "other characters as \\uXXXX");
-    return !marked;
+    return charset_decode(bytes, "ISO-8859-1", &r->h->scratch, text);
 }
 
 /* Parses one file of the repository. Returns NULL on success, or an error message. */
 static const char *parse_file(struct repository *r, const struct source_file *f, json_t *documents)
 {
     struct arena *arena = &r->h->scratch;
-    const char *error = NULL, *why;
+    const char *error = "it cannot be read";
     json_t *warnings = json_array();
-    struct buf file, converted;
+    struct buf file;
     struct span text = SPAN_NONE;
-    size_t line;
     buf_open(&file, &cli_heap);
-    buf_open(&converted, &cli_heap);
-    if (door_file(arena_format(arena, "%s/%s", r->h->address, f->path), &file) != EXIT_DONE) {
-        error = "it cannot be read";
-    } else if (is_latin1(r, f, buf_all(&file))) {
-        for (size_t i = 0; i < file.len; i++) {
-            uint8_t *to = buf_room(&converted, UTF8_BYTES_MAX);
-            converted.len += utf8_encode(file.data[i], to);
-        }
-        text = buf_all(&converted);
-    } else if (text_normalize_to_utf8_and_lf(buf_all(&file), &converted, &text, &why, &line) !=
-               ERR_OK) {
-        error = arena_format(arena, "line %zu, column %zu: %s", line,
-                             text_column_after_last_character(text), why);
-    }
+    if (door_file(arena_format(arena, "%s/%s", r->h->address, f->path), &file) == EXIT_DONE)
+        error = f->extension == PROPERTIES ? decode_properties(r, f, buf_all(&file), &text)
+                                           : charset_decode(buf_all(&file), NULL, arena, &text);
     if (!error)
         error = f->extension == PROPERTIES
                     ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
@@ -513,7 +495,6 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
                                        json_string_value(json_array_get(warnings, i)));
     json_decref(warnings);
     buf_close(&file);
-    buf_close(&converted);
     return error;
 }
 

@@ -97,17 +97,6 @@ static void on_comment(json_t *documents, struct span line, bool follows_comment
         json_array_remove(documents, n - 1);
 }
 
-/* Returns the number of the text's last line. */
-static size_t last_line(struct span text)
-{
-    size_t line = 1;
-    while (text.len) {
-        size_t before = text.len, taken = take_line(&text).len;
-        line += before > taken;
-    }
-    return line;
-}
-
 const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *documents,
                                     struct arena *arena)
 {
@@ -140,7 +129,5 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
     buf_close(&value);
     if (!f.error)
         return NULL;
-    struct span before = span_of(text.data, text.len - start.len);
-    return arena_format(arena, "line %zu, column %zu: %s", last_line(before),
-                        text_column_after_last_character(before), f.error);
+    return text_error_after(span_of(text.data, text.len - start.len), f.error, arena);
 }

@@ -8,6 +8,7 @@
 #include <math.h>
 #include <stdio.h>
 #include "core/rollout/rollout_int.h"
+#include "wire/text/text.h"
 
 const char *rollout_verdict_name(enum rollout_verdict v)
 {
@@ -385,8 +386,6 @@ static struct rollout_gate_result read_hook(int status, const struct jdoc *o)
 struct rollout_gate_result rollout_gate_parse_response(const struct rollout_gate *g, int status,
                                                        struct span body, struct arena *arena)
 {
-    if (span_starts(body, SPAN("\xef\xbb\xbf")))
-        body = span_from(body, 3);
-    const struct jdoc *o = rollout_parse_json_object(body, arena);
+    const struct jdoc *o = rollout_parse_json_object(text_without_mark(body), arena);
     return g->kind == ROLLOUT_QUERY ? read_query(g, status, o) : read_hook(status, o);
 }

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "base/redact.h"
 #include "io/kms/kms_int.h"
+#include "wire/text/text.h"
 #include "wire/xml/xml.h"
 
 enum { REQUEST_TIMEOUT_MS = 10000, RESPONSE_BYTES_MAX = 64 << 10, TOKEN_BYTES_MAX = 32 << 10 };
@@ -56,8 +57,7 @@ const char *kms_secret(struct kms_call *c, const char *text)
 
 static const char *trim(struct kms_call *c, struct span text)
 {
-    if (span_starts(text, SPAN("\xef\xbb\xbf")))
-        text = span_from(text, 3);
+    text = text_without_mark(text);
     while (text.len && isspace(text.data[0]))
         text = span_from(text, 1);
     while (text.len && isspace(text.data[text.len - 1]))

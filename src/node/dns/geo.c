@@ -5,10 +5,10 @@
  * malformed, or a network has two different lists of regions. */
 #include "core/geo/geo.h"
 #include <stdio.h>
+#include "io/charset/charset.h"
 #include "io/file/file.h"
 #include "io/geoip/geoip.h"
 #include "node/dns/geo_learn.h"
-#include "wire/text/text.h"
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
@@ -75,18 +75,15 @@ static bool add_network(void *map, const uint8_t address[16], unsigned bits, con
     return geo_add_network_from_geoip_database(map, &n, country, continent);
 }
 
-static bool compile(struct geo_files *g, struct buf *bytes, struct buf *converted)
+static bool compile(struct geo_files *g, struct buf *bytes, struct arena *arena)
 {
     const struct params *p = &g->node->params;
     struct span text;
-    const char *why;
-    size_t line;
     if (!read_file(g, p->geo_map, bytes))
         return false;
-    if (text_normalize_to_utf8_and_lf(buf_all(bytes), converted, &text, &why, &line) != ERR_OK) {
-        snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
-        return false;
-    }
+    const char *why = charset_decode(buf_all(bytes), NULL, arena, &text);
+    if (why)
+        return fail(g, why);
     struct geo *map = g->next->map = geo_routing_map_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
@@ -110,13 +107,14 @@ static void unload(struct loaded *l)
 static void load(struct job *job)
 {
     struct geo_files *g = (struct geo_files *)job;
-    struct buf bytes, converted;
+    struct buf bytes;
+    struct arena arena;
     buf_open(&bytes, &g->next->heap);
-    buf_open(&converted, &g->next->heap);
-    if (!compile(g, &bytes, &converted))
+    arena_open(&arena, &g->next->heap);
+    if (!compile(g, &bytes, &arena))
         unload(g->next);
     buf_close(&bytes);
-    buf_close(&converted);
+    arena_close(&arena);
 }
 
 static void on_loaded(struct job *job)

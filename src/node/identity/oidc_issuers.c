@@ -4,9 +4,9 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "io/charset/charset.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
-#include "wire/text/text.h"
 
 enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
 
@@ -15,22 +15,24 @@ enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
 static bool read_secret(struct oidc *o, const char *path)
 {
     FILE *f = fopen(path, "re");
-    struct buf bytes, converted;
+    struct buf bytes;
+    struct arena arena;
     struct span text;
-    const char *why;
-    size_t line;
     buf_open(&bytes, &o->node->alloc);
-    buf_open(&converted, &o->node->alloc);
+    arena_open(&arena, &o->node->alloc);
     for (int c; f && bytes.len < FILE_BYTES_MAX && (c = getc(f)) != EOF;)
         buf_u8(&bytes, (uint8_t)c);
     if (f)
         fclose(f);
     /* A secret that is not text is used as it is. */
-    if (text_normalize_to_utf8_and_lf(buf_all(&bytes), &converted, &text, &why, &line) != ERR_OK)
+    if (charset_decode(buf_all(&bytes), NULL, &arena, &text))
         text = buf_all(&bytes);
-    buf_span(&o->secret, span_cut(&text, '\n'));
+    struct span rest = text;
+    buf_span(&o->secret, span_cut(&rest, '\n'));
+    if (text.len)
+        mem_wipe((void *)text.data, text.len);
     buf_close_wiped(&bytes);
-    buf_close_wiped(&converted);
+    arena_close(&arena);
     return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
 }
 
@@ -116,20 +118,14 @@ static json_t *read_file(struct node *n, char *why)
 {
     char syntax[JSONR_WHY_MAX] = "it must hold one JSON object";
     const char *error = "it cannot be read, or has more than 256 KiB";
-    uint8_t *bytes = mem_alloc(&n->alloc, FILE_BYTES_MAX);
+    uint8_t *bytes = arena_alloc(&n->turn, FILE_BYTES_MAX);
     FILE *f = fopen(n->params.oidc_issuers_file, "re");
     struct span text = span_of(bytes, f ? fread(bytes, 1, FILE_BYTES_MAX, f) : 0);
     json_t *all = NULL;
-    struct buf converted;
-    size_t line;
-    buf_open(&converted, &n->alloc);
-    if (f && feof(f) &&
-        text_normalize_to_utf8_and_lf(text, &converted, &text, &error, &line) == ERR_OK)
+    if (f && feof(f) && (error = charset_decode(text, NULL, &n->turn, &text)) == NULL)
         error = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
     if (f)
         fclose(f);
-    buf_close(&converted);
-    mem_free(&n->alloc, bytes, FILE_BYTES_MAX);
     if (!error)
         return all;
     snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: %s", error);

@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
+#include "io/charset/charset.h"
 #include "node/params/param_int.h"
 #include "wire/docfile/docfile.h"
 
@@ -155,8 +156,12 @@ static enum err read_bytes(const char *path, struct arena *arena, struct span *o
         snprintf(why, why_bytes, "config-file %.500s: %s", path, strerror(errno));
     if (file)
         fclose(file);
-    *out = span_of(text, len);
-    return good ? ERR_OK : ERR_BAD_REQUEST;
+    const char *error = len > YAML_SETTINGS_BYTES_MAX
+                            ? "the file is larger than 1 MiB"
+                            : charset_decode(span_of(text, len), NULL, arena, out);
+    if (good && error)
+        snprintf(why, why_bytes, "%.500s: %s", path, error);
+    return good && !error ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 static enum err parse(const char *path, struct span text, struct arena *arena,
@@ -204,8 +209,7 @@ static enum err read_yaml_or_json(struct params *p, const char *path, struct spa
     struct span json;
     const char *invalid = NULL;
     enum docfile_format format;
-    if (text.len <= YAML_SETTINGS_BYTES_MAX &&
-        docfile_remove_comments(text, arena, &json, &invalid) && !invalid)
+    if (docfile_remove_comments(text, arena, &json, &invalid) && !invalid)
         return read_text(p, path, json, arena, why);
     enum err e = read_text(p, path, text, arena, why);
     if (e != ERR_OK && invalid && docfile_format_of_path(path, &format) && format == DOCFILE_JSON)

@@ -17,7 +17,9 @@
 #include "api/rest/change/transaction.h"
 #include "core/config/change/share.h"
 #include "core/project/project.h"
+#include "io/charset/charset.h"
 #include "node/rest/rest_int.h"
+#include "wire/docfile/docfile.h"
 
 enum {
     LARGE_MAX = 16, /* concurrent requests on one member */
@@ -132,7 +134,12 @@ static void respond_with_outcome(struct large *x, struct change_outcome *o)
 static void read_run(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    x->err = rest_parse_import_file(x->call->rest, buf_all(&x->file), &x->arena, &x->detail);
+    const struct rest_call *rest = x->call->rest;
+    struct span file = buf_all(&x->file);
+    const char *code_page = docfile_code_page(file, (enum docfile_format)rest->format);
+    x->detail = charset_decode(file, code_page, &x->arena, &file);
+    x->err = x->detail ? ERR_BODY_NOT_JSON
+                       : rest_parse_import_file(rest, file, code_page, &x->arena, &x->detail);
 }
 
 static void arrange_run(struct job *job)

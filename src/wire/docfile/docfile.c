@@ -267,23 +267,6 @@ static bool read_properties(struct docfile_reader *r, struct docfile_node *root)
     return !r->out->why;
 }
 
-/* True if the file looks like ISO 8859-1, the encoding that Java also falls back to. The bytes 0x80
- * to 0x9f rule it out, because they are control characters in ISO 8859-1 and suggest another code
- * page. A valid multi-byte UTF-8 character also rules it out, because it suggests mixed
- * encodings. */
-static bool is_latin1(struct span file)
-{
-    bool any = false;
-    if (span_starts(file, SPAN("\xff\xfe")) || span_starts(file, SPAN("\xfe\xff")))
-        return false;
-    for (size_t i = 0; i < file.len; i++) {
-        if (file.data[i] >= 0x80 && (file.data[i] < 0xa0 || utf8_decode(span_from(file, i), NULL)))
-            return false;
-        any = any || file.data[i] >= 0x80;
-    }
-    return any;
-}
-
 /* ---- JSON with comments ---- */
 
 /* Returns the length of the comment at the start of s, or 0 if no complete one is there. */
@@ -504,33 +487,30 @@ static void escape_references(struct jdoc *v, struct arena *arena)
     v->text = arena_take(arena, &b);
 }
 
-/* Converts the file to normalized UTF-8 and stores it in r->text. The result may point into the
- * buffer `converted`. */
-static enum err decode(struct docfile_reader *r, struct span file, struct buf *converted)
+/* Windows-1252 has all the printable characters of ISO 8859-1, and is what Windows saves under that
+ * name. A file that mixes it with UTF-8 is left to be refused. */
+const char *docfile_code_page(struct span bytes, enum docfile_format format)
 {
-    const char *why;
-    size_t line;
-    bool declared = r->options.format == DOCFILE_XML && docfile_xml_declares_latin1(file);
-    r->was_latin1 = (declared || r->options.format == DOCFILE_PROPERTIES) && is_latin1(file);
-    if (r->was_latin1) {
-        for (size_t i = 0; i < file.len; i++) {
-            uint8_t *to = buf_room(converted, UTF8_BYTES_MAX);
-            converted->len += utf8_encode(file.data[i], to);
-        }
-        file = arena_take(r->arena, converted);
-        buf_open(converted, r->arena->alloc);
-    }
-    if (r->was_latin1 && !declared)
-        r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
-    if (text_normalize_to_utf8_and_lf(file, converted, &r->text, &why, &line) != ERR_OK) {
-        r->out->why = arena_format(r->arena, "line %zu, column %zu: %s", line,
-                                   text_column_after_last_character(r->text), why);
+    if (format != DOCFILE_PROPERTIES &&
+        !(format == DOCFILE_XML && docfile_xml_declares_latin1(bytes)))
+        return NULL;
+    return utf8_valid(bytes) || text_marked_encoding(bytes) || text_has_multibyte_utf8(bytes)
+               ? NULL
+               : "Windows-1252";
+}
+
+/* Stores the normalized text in r->text. */
+static enum err take_text(struct docfile_reader *r, struct span file)
+{
+    r->out->why = text_normalize(file, r->arena, &r->text);
+    if (r->out->why)
         return ERR_BODY_NOT_JSON;
-    }
+    if (r->options.code_page && r->options.format == DOCFILE_PROPERTIES)
+        docfile_warn(r, NULL, "the file is not UTF-8, and is read as ISO 8859-1 or Windows-1252");
     if (!r->text.len)
         r->text = SPAN(""); /* not NULL, because the readers do pointer arithmetic on it */
     const uint8_t *zero = memchr(r->text.data, 0, r->text.len);
-    /* 0.2 imported zero bytes in .env values. UTF-16 has one in its first character. */
+    /* A .env value may have a zero byte. UTF-16 has one in its first character. */
     if (zero && r->options.format == DOCFILE_ENV && zero > r->text.data + 1) {
         docfile_warn(r, zero, "this is a zero byte, which no environment variable can hold");
         return ERR_OK;
@@ -568,16 +548,14 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
                       struct docfile *out)
 {
     struct docfile_reader r = { .options = options, .out = out, .arena = arena };
-    enum docfile_format syntax = options.format;
-    struct buf converted, json;
+    struct buf json;
     *out = (struct docfile){ 0 };
-    if (options.format == DOCFILE_CONFIGMAP)
-        syntax = options.select.len ? DOCFILE_YAML
-                                    : docfile_detect_json_or_yaml_format(file, arena->alloc);
     arena_open(&r.scratch, arena->alloc);
-    buf_open(&converted, arena->alloc);
     buf_open(&json, arena->alloc);
-    enum err e = decode(&r, file, &converted);
+    enum err e = take_text(&r, file);
+    enum docfile_format syntax = options.format;
+    if (options.format == DOCFILE_CONFIGMAP)
+        syntax = options.select.len ? DOCFILE_YAML : docfile_detect_json_or_yaml_format(r.text);
     bool decoded = e == ERR_OK;
     if (decoded)
         e = convert(&r, syntax, &json);
@@ -590,7 +568,6 @@ enum err docfile_read(struct span file, struct docfile_options options, struct a
     out->has_configmap |= e == ERR_OK && docfile_is_configmap(out->root);
     if (e == ERR_OK && options.format == DOCFILE_CONFIGMAP)
         e = unwrap_configmap(&r);
-    buf_close(&converted);
     if (e == ERR_OK && options.references_as_text && options.format != DOCFILE_ENV)
         escape_references(out->root, arena);
     count_omitted_warnings(&r);
@@ -602,10 +579,9 @@ bool docfile_remove_comments(struct span file, struct arena *arena, struct span 
 {
     struct docfile parsed = { 0 };
     struct docfile_reader r = { .options.format = DOCFILE_JSON, .out = &parsed, .arena = arena };
-    struct buf converted, text;
-    buf_open(&converted, arena->alloc);
+    struct buf text;
     buf_open(&text, arena->alloc);
-    enum err e = decode(&r, file, &converted);
+    enum err e = take_text(&r, file);
     if (e == ERR_OK)
         e = convert(&r, DOCFILE_JSON, &text);
     *json = arena_take(arena, &text);
@@ -615,6 +591,5 @@ bool docfile_remove_comments(struct span file, struct arena *arena, struct span 
     for (size_t i = 0; i < json->len; i++)
         found |= r.text.data[i] == '/' && json->data[i] != '/';
     *why = e == ERR_OK ? NULL : parsed.why ? parsed.why : "the file is too large";
-    buf_close(&converted);
     return found;
 }

@@ -2,8 +2,7 @@
  *
  * The server and the command line both read files here, so that they agree on every value. A file
  * that common parsers read differently gets a warning, or is refused if no reading is likely. The
- * text is UTF-8, or UTF-16 with a byte order mark; a .properties or XML file may also be ISO
- * 8859-1. Each format's reader states its rules. */
+ * text is UTF-8; io/charset converts other files. Each format's reader states its rules. */
 #pragma once
 #include "base/arena.h"
 #include "base/err.h"
@@ -45,6 +44,7 @@ struct docfile_options {
     bool combines;           /* a YAML file may have several documents, which become one */
     /* With `combines`: Spring profiles, a Kubernetes object's name, or a document's number. */
     struct span select;
+    const char *code_page; /* from which the text was converted, or NULL */
 };
 
 struct docfile {
@@ -56,6 +56,10 @@ struct docfile {
     size_t n_respelled; /* how many numbers are written differently after conversion */
     bool has_configmap; /* a selected document is a ConfigMap; may be set despite an error */
 };
+
+/* Returns the code page in which to decode the bytes of a file, or NULL for Unicode. Only a
+ * .properties file, as in Java, and an XML file that declares ISO 8859-1 may have one. */
+const char *docfile_code_page(struct span bytes, enum docfile_format format);
 
 /* Parses a configuration file into *out. The result is in the arena, and does not point into
  * `file`. Fails with ERR_BODY_NOT_JSON or ERR_BODY_TOO_LARGE. */
@@ -74,7 +78,7 @@ const char *docfile_format_name(enum docfile_format format);
 bool docfile_format_parse(struct span name, enum docfile_format *out);
 bool docfile_format_of_path(const char *path, enum docfile_format *out);
 /* Chooses between JSON and YAML by the first character of the text. */
-enum docfile_format docfile_detect_json_or_yaml_format(struct span file, struct alloc *alloc);
+enum docfile_format docfile_detect_json_or_yaml_format(struct span text);
 
 /* True if {"$bytes": "base64"} in the tree stands for a binary value. */
 bool docfile_format_supports_binary(enum docfile_format format);

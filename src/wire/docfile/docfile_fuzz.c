@@ -10,8 +10,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct alloc heap;
     alloc_heap(&heap);
     for (enum docfile_format f = DOCFILE_JSON; f < DOCFILE_FORMAT_COUNT; f++) {
-        struct docfile_options options = { f, size & 1, size & 2, size & 12,
-                                           (size & 12) == 12 ? SPAN("a,b") : SPAN_NONE };
+        struct docfile_options options = { f,
+                                           size & 1,
+                                           size & 2,
+                                           size & 12,
+                                           (size & 12) == 12 ? SPAN("a,b") : SPAN_NONE,
+                                           docfile_code_page(span_of(data, size), f) };
         struct docfile file;
         struct arena arena;
         arena_open(&arena, &heap);

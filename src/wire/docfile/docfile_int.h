@@ -12,7 +12,6 @@ struct docfile_reader {
     struct arena *arena;  /* holds the result */
     struct arena scratch; /* holds the tree's nodes */
     struct span text;     /* UTF-8 */
-    bool was_latin1;      /* the text was converted from ISO 8859-1 */
     bool combined;        /* the result is made of the documents of a YAML file */
     size_t n_nodes;
     size_t n_omitted; /* warnings beyond DOCFILE_WARNINGS_MAX */

@@ -1,6 +1,5 @@
 /* Names the formats, and recognizes them by a file's name or text. */
 #include "wire/docfile/docfile.h"
-#include "wire/text/text.h"
 
 static const struct {
     const char *name, *extensions[2];
@@ -51,18 +50,9 @@ bool docfile_format_of_path(const char *path, enum docfile_format *out)
     return strncasecmp(name, ".env.", 5) == 0; /* such as .env.production */
 }
 
-enum docfile_format docfile_detect_json_or_yaml_format(struct span file, struct alloc *alloc)
+enum docfile_format docfile_detect_json_or_yaml_format(struct span text)
 {
-    const char *why;
-    size_t line;
-    struct buf converted;
-    struct span text;
-    buf_open(&converted, alloc);
-    if (text_normalize_to_utf8_and_lf(file, &converted, &text, &why, &line) != ERR_OK)
-        text = SPAN_NONE; /* docfile_read reports the encoding error */
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
-    bool json = !text.len || strchr("{[/", text.data[0]);
-    buf_close(&converted);
-    return json ? DOCFILE_JSON : DOCFILE_YAML;
+    return !text.len || strchr("{[/", text.data[0]) ? DOCFILE_JSON : DOCFILE_YAML;
 }

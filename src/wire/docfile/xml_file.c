@@ -138,7 +138,7 @@ static void XMLCALL on_declaration(void *context, const XML_Char *version, const
     struct xml_file *f = context;
     (void)version;
     (void)standalone;
-    if (!encoding || strncasecmp(encoding, "UTF", 3) == 0 || f->r->was_latin1)
+    if (!encoding || strncasecmp(encoding, "UTF", 3) == 0 || f->r->options.code_page)
         return;
     for (size_t i = 0; i < f->r->text.len; i++)
         if (f->r->text.data[i] >= 0x80) {

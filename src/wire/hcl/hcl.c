@@ -2,6 +2,7 @@
 #include "wire/hcl/hcl.h"
 #include <stdio.h>
 #include "base/text.h"
+#include "wire/text/text.h"
 
 struct reader {
     struct span text;
@@ -356,9 +357,7 @@ json_t *hcl_parse_to_json(struct span text, char *why)
 json_t *hcl_parse_with_source_offsets(struct span text, json_t *offsets, struct arena *arena,
                                       char *why)
 {
-    struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0),
-                        .places = offsets,
-                        .arena = arena };
+    struct reader r = { .text = text_without_mark(text), .places = offsets, .arena = arena };
     json_t *root;
     size_t line = 1;
     snprintf(why, HCL_WHY_MAX, "too large");

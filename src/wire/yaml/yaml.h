@@ -93,7 +93,7 @@ struct yaml_item {
 
 enum { YAML_SETTINGS_BYTES_MAX = 1 << 20 };
 
-/* Reads a file in an encoding of wire/text. *out is one mapping with the entries of all documents,
- * in the arena. Returns false after filling *error. */
-bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item *out,
+/* *out is one mapping with the entries of all documents, in the arena. Returns false after filling
+ * *error. */
+bool yaml_read_settings(struct span text, struct arena *arena, struct yaml_item *out,
                         struct yaml_error *error) MUST_CHECK;

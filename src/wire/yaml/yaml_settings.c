@@ -7,7 +7,6 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
-#include "wire/text/text.h"
 #include "wire/yaml/yaml.h"
 
 struct settings {
@@ -71,30 +70,15 @@ static const char *take_document(void *context, struct span json)
     return NULL;
 }
 
-bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item *out,
+bool yaml_read_settings(struct span text, struct arena *arena, struct yaml_item *out,
                         struct yaml_error *error)
 {
     struct settings s = { .arena = arena, .tail = &out->first };
     const struct yaml_dialect dialect = { write_index, write_index, take_document, &s,
                                           .copied_bytes_max = YAML_COPY_BYTES };
-    const char *why = "the file is larger than 1 MiB";
-    struct buf converted;
-    struct span text = SPAN_NONE;
     *out = (struct yaml_item){ .kind = YAML_ITEM_MAPPING };
-    *error = (struct yaml_error){ .line = 1, .column = 1 };
-    buf_open(&converted, arena->alloc);
     buf_open(&s.scalars, arena->alloc);
-    bool good =
-        file.len <= YAML_SETTINGS_BYTES_MAX &&
-        text_normalize_to_utf8_and_lf(file, &converted, &text, &why, &error->line) == ERR_OK;
-    if (good) {
-        good = yaml_read_dialect(text, &dialect, arena->alloc, error);
-    } else {
-        error->column = text_column_after_last_character(text);
-        error->is_syntax = file.len <= YAML_SETTINGS_BYTES_MAX;
-        snprintf(error->why, sizeof(error->why), "%s", why);
-    }
+    bool good = yaml_read_dialect(text, &dialect, arena->alloc, error);
     buf_close(&s.scalars);
-    buf_close(&converted);
     return good;
 }

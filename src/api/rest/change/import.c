@@ -136,15 +136,16 @@ static bool may_have_aliases(enum docfile_format format, struct span body)
            memchr(body.data, '&', body.len) && memchr(body.data, '*', body.len);
 }
 
-static enum err read_document(const struct rest_call *call, struct span body, struct arena *arena,
-                              const char **detail)
+static enum err read_document(const struct rest_call *call, struct span body, const char *code_page,
+                              struct arena *arena, const char **detail)
 {
     struct import *m = call->change->import;
     struct docfile_options options = { .format = (enum docfile_format)call->format,
                                        .numbers_as_text = m->numbers_as_text,
                                        .references_as_text = m->references_as_text,
                                        .combines = true,
-                                       .select = *selection_of(m) };
+                                       .select = *selection_of(m),
+                                       .code_page = code_page };
     struct docfile file;
     enum err e = docfile_read(body, options, arena, &file);
     *detail = file.why;
@@ -230,8 +231,10 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     m->no_bytes = !docfile_format_supports_binary(a.format);
     x->gathers = true;
     x->verb = "Import";
-    x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body);
-    e = x->large ? ERR_OK : read_document(c, http->body, arena, detail);
+    /* Only the worker thread converts other encodings, because that loads files. */
+    x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body) ||
+               !utf8_valid(http->body);
+    e = x->large ? ERR_OK : read_document(c, http->body, NULL, arena, detail);
     if (e != ERR_OK)
         return e;
     x->plan = change_set_plan_import;
@@ -239,11 +242,11 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     return ERR_OK;
 }
 
-enum err rest_parse_import_file(const struct rest_call *call, struct span file, struct arena *arena,
-                                const char **detail)
+enum err rest_parse_import_file(const struct rest_call *call, struct span file,
+                                const char *code_page, struct arena *arena, const char **detail)
 {
     struct change_set *c = call->change;
-    enum err e = read_document(call, file, arena, detail);
+    enum err e = read_document(call, file, code_page, arena, detail);
     if (e != ERR_OK)
         return e;
     import_convert_file_to_changes(c, arena);

@@ -20,7 +20,8 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
  * but reads no state, so it runs on another thread. Errors: ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
  * ERR_BAD_REQUEST. Invalid names and values are recorded as validation errors in the change set.
  */
-enum err rest_parse_import_file(const struct rest_call *call, struct span file, struct arena *arena,
+enum err rest_parse_import_file(const struct rest_call *call, struct span file,
+                                const char *code_page, struct arena *arena,
                                 const char **detail) MUST_CHECK;
 /* Responds to a change that writes nothing: a dry run, a no-op, or a rejected change. */
 void rest_respond_unwritten_change(const struct rest_call *call, const struct change_outcome *o,

@@ -10,22 +10,26 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "io/charset/charset.h"
 
 /* Prints the warnings that the server would have for the file, since the answer to a large import
  * lacks them. The server reports errors. Returns the format to import the file in: without
  * --format, a ConfigMap is recognized by its content. */
 static enum docfile_format inspect(const struct options *o, enum docfile_format format,
-                                   struct span text, struct alloc *alloc)
+                                   struct span bytes, struct alloc *alloc)
 {
     const char *select = option_text(o, "select");
     struct docfile_options options = { .format = format,
+                                       .code_page = docfile_code_page(bytes, format),
                                        .numbers_as_text = option_flag(o, "numbers-as-text"),
                                        .combines = true,
                                        .select = span_text(select ? select : "") };
-    struct docfile file;
+    struct docfile file = { 0 };
     struct arena arena;
+    struct span text;
     arena_open(&arena, alloc);
-    bool good = docfile_read(text, options, &arena, &file) == ERR_OK;
+    bool good = !charset_decode(bytes, options.code_page, &arena, &text) &&
+                docfile_read(text, options, &arena, &file) == ERR_OK;
     if (file.has_configmap && !option_text(o, "format") &&
         (format == DOCFILE_YAML || format == DOCFILE_JSON)) {
         options.format = format = DOCFILE_CONFIGMAP;

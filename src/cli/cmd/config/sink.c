@@ -7,7 +7,7 @@
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
-#include "wire/text/text.h"
+#include "io/charset/charset.h"
 #include "wire/yaml/yaml.h"
 
 #define SINKS_FOLDER "/etc/confman/sinks"
@@ -16,26 +16,21 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
 {
     char why[YAML_WHY_MAX] = "the file is too large";
     const char *error = NULL;
-    struct buf file, converted, json;
+    struct buf file, json;
     struct span text;
-    size_t line;
     buf_open(&file, &cli_heap);
-    buf_open(&converted, &cli_heap);
     buf_open(&json, &cli_heap);
     int status = door_file(path, &file);
     if (status != EXIT_DONE)
         cli_error(status, "a sink needs its target: give --to URL, or its settings with --file");
     if (status == EXIT_DONE) {
-        if (text_normalize_to_utf8_and_lf(buf_all(&file), &converted, &text, &error, &line) !=
-            ERR_OK)
-            error = arena_format(arena, "line %zu: %s", line, error);
-        else if (yaml_json(text, NULL, &json, why) != ERR_OK)
-            error = why;
-        else
-            error = sink_settings_parse_json(s, buf_all(&json), arena);
+        error = charset_decode(buf_all(&file), NULL, arena, &text);
+        if (!error)
+            error = yaml_json(text, NULL, &json, why) == ERR_OK
+                        ? sink_settings_parse_json(s, buf_all(&json), arena)
+                        : why;
     }
     buf_close(&file);
-    buf_close(&converted);
     buf_close(&json);
     return error ? cli_error(EXIT_USAGE, "%s: %s", path, error) : status;
 }

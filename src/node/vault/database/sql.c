@@ -1,8 +1,7 @@
 /* Runs database jobs for requests, and lets requests wait for the leader's jobs. */
 #include "base/text.h"
 #include "node/vault/database/database.h"
-
-#define BYTE_ORDER_MARK "\xef\xbb\xbf"
+#include "wire/text/text.h"
 
 enum {
     POLL_MS = 50,
@@ -87,8 +86,7 @@ static json_t *decode_statements(struct vault_work *w, json_t *given)
     struct span decoded = vault_move_buf_to_arena(w->arena, &b);
     if (is_base64 && utf8_valid(decoded) && span_contains(decoded, SPAN(" ")))
         text = decoded;
-    if (span_starts(text, SPAN(BYTE_ORDER_MARK)))
-        text = span_from(text, strlen(BYTE_ORDER_MARK));
+    text = text_without_mark(text);
     json_t *list = vault_parse_json(w, text);
     return json_is_array(list)
                ? list
