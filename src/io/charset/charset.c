@@ -18,7 +18,8 @@ const char *charset_decode(struct span bytes, const char *encoding, struct arena
         return arena_format(arena, "this system cannot convert %s; save the file as UTF-8",
                             encoding);
     size_t room = GROWTH_MAX * bytes.len + 1;
-    char *from = (char *)bytes.data, *start = arena_alloc(arena, room), *to = start;
+    char *from = (char *)(uintptr_t)bytes.data; /* iconv only reads it */
+    char *start = arena_alloc(arena, room), *to = start;
     bool whole = iconv(converter, &from, &bytes.len, &to, &room) != (size_t)-1;
     iconv_close(converter);
     struct span text = span_of(start, (size_t)(to - start));

@@ -30,7 +30,7 @@ static bool read_secret(struct oidc *o, const char *path)
     struct span rest = text;
     buf_span(&o->secret, span_cut(&rest, '\n'));
     if (text.len)
-        mem_wipe((void *)text.data, text.len);
+        mem_wipe((void *)(uintptr_t)text.data, text.len);
     buf_close_wiped(&bytes);
     arena_close(&arena);
     return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
