@@ -401,8 +401,8 @@ static int add_argument(struct options *o, const char *word)
     return EXIT_DONE;
 }
 
-/* Refuses a value that looks like an option, as in `--user --json` or `--opt $EMPTY --dry-run`. `of`
- * is the option that would take the value, or NULL for a positional argument. */
+/* Refuses a value that looks like an option, as in `--user --json` or `--opt $EMPTY --dry-run`.
+ * `of` is the option that would take the value, or NULL for a positional argument. */
 static int check_value_is_no_option(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {

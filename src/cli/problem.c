@@ -89,6 +89,19 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }
 
+static const char *headline(const json_t *problem, const char *code, const char *detail)
+{
+    const json_t *first = json_array_get(json_object_get(problem, "errors"), 0);
+    /* The first item says the same as the detail, and names the environment. */
+    if (code && strcmp(code, "unknown_environment") == 0 && first)
+        return jsonr_get_string(first, "detail");
+    if (!detail)
+        return json_string_value(first);
+    return json_object_get(problem, "works_as") && strcmp(detail, "permission denied") == 0
+               ? "permission denied: this change needs a review"
+               : detail;
+}
+
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer)
 {
@@ -109,13 +122,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
     }
     if (code && strcmp(code, "guard_rollout") == 0)
         reword_advice(json);
-    /* The first item says the same as the headline, and names the environment. */
-    if (code && strcmp(code, "unknown_environment") == 0 && json_array_size(errors))
-        detail = jsonr_get_string(json_array_get(errors, 0), "detail");
-    if (!detail)
-        detail = json_string_value(json_array_get(errors, 0));
-    else if (json_object_get(json, "works_as") && strcmp(detail, "permission denied") == 0)
-        detail = "permission denied: this change needs a review";
+    detail = headline(json, code, detail);
     if (detail)
         status = cli_print_server_error(o, failure, code, detail);
     else if (http_status == 404 && json_is_array(errors) && !json_array_size(errors))

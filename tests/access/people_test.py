@@ -383,7 +383,8 @@ class Mappings(People):
         self.roles(self.issuer.token(sub="bob", groups=["g-dev"]))
         self.cli("user", "delete", "oidc:bob")
         later = int(time.time()) + 2
-        self.assertEqual(self.status(self.issuer.token(sub="bob", groups=["g-dev"], iat=later)), 401)
+        token = self.issuer.token(sub="bob", groups=["g-dev"], iat=later)
+        self.assertEqual(self.status(token), 401)
         self.cli("user", "enable", "oidc:bob")
         self.assertEqual(self.roles(self.issuer.token(sub="bob", groups=["g-dev"], iat=later, n=1)),
                          ["dev"])
@@ -444,7 +445,8 @@ class Expiry(People):
         restart(30)
         wait_until(lambda: self.root("GET", "cluster")["migrated"], 120, "it has migrated")
         restart(36)
-        self.roles(self.issuer.token(sub="cyd", groups=["g-dev"], exp=int(time.time()) + 40 * 86400))
+        self.roles(self.issuer.token(sub="cyd", groups=["g-dev"],
+                                     exp=int(time.time()) + 40 * 86400))
         self.assertEqual(self.own_roles(), ["dev"])
         restart(38)
         wait_until(lambda: self.own_roles() == [], 120, "the mapped roles expire")

@@ -66,8 +66,8 @@ class Roles(ProjectTest):
                         grant("app/", "reveal", namespace="prod")):
             self.assertIn("it has read on app/ in prod", self.refused(
                 409, "permission_not_granted", self.root, "POST", "roles/n?action=revoke", missing))
-        done = self.node.cli.expect(1, "role", "revoke", "n", "app", "-e", "prod", "--verbs", "read",
-                                    user="root:pw")
+        done = self.node.cli.expect(1, "role", "revoke", "n", "app", "-e", "prod",
+                                    "--verbs", "read", user="root:pw")
         self.assertIn("nothing was revoked", done.stderr)
         self.refused(409, "permission_not_granted", self.root, "POST", "roles/n?action=update",
                      dict(remove_permissions=[dict(right="read", prefix=p) for p in ("k/", "x")]))
@@ -83,7 +83,8 @@ class Roles(ProjectTest):
 
     def test_an_old_body_undoes_no_revocation(self) -> None:
         self.root.put("roles/s", dict(grants=[grant("a/", "read"), grant("b/", "read")]))
-        for path, revoke in (("users/u", dict(remove_roles=["s"])), ("users/w", dict(disabled=True)),
+        for path, revoke in (("users/u", dict(remove_roles=["s"])),
+                             ("users/w", dict(disabled=True)),
                              ("service-accounts/a", dict(disabled=True)),
                              ("roles/s", grant("a/", "read"))):
             if path != "roles/s":

@@ -43,7 +43,8 @@ class Lifetime(unittest.TestCase):
         cli.must("login", user="root:pw")
         cookie = cookie_of(node.rest.expect(200, "POST", "login", dict(ROOT, cookie=True)))
         programs = [node.rest.login("root"),
-                    node.rest.post("/v3/auth/authenticate", dict(name="root", password="pw"))["token"]]
+                    node.rest.post("/v3/auth/authenticate",
+                                   dict(name="root", password="pw"))["token"]]
         cli.must("user", "list", user="root:pw")
 
         def advance(offset: str, tokens: int) -> None:

@@ -21,12 +21,13 @@ class ParentTest(ProjectTest):
         self.refused(409, "referred", self.root, "DELETE", "environments/" + child)
         self.root.set_config("moved/host", "other-db", "other")
         self.root.put("environments/" + name, dict(parent="other"))
-        self.assertEqual(self.root.get(f"config/moved/url?environment={child}&resolve=true")["value"],
-                         "pg://other-db")
+        url = self.root.get(f"config/moved/url?environment={child}&resolve=true")
+        self.assertEqual(url["value"], "pg://other-db")
 
     def test_force_and_an_already_broken_config(self):
         name, child = self.environments("forced")
         cli = self.node.cli.using(user="root:pw")
-        self.assertIn("forced/url", cli.expect(1, "environment", "set", name, "--parent", "").output)
+        refused = cli.expect(1, "environment", "set", name, "--parent", "")
+        self.assertIn("forced/url", refused.output)
         cli.must("environment", "set", name, "--parent", "", "--force")
         cli.must("environment", "set", child, "--parent", "")

@@ -134,7 +134,7 @@ def test_a_program_with_a_revoked_key_stays_listed(node: Node, shop: Team,
                                                    request: pytest.FixtureRequest) -> None:
     def states() -> list[str]:
         listed = node.cli.must("deliveries", "shop/limit", "-e", "prod", token=shop.tokens["prod"])
-        return [line.split("\t")[2] for line in listed.splitlines()]
+        return [word for word in listed.split() if word in ("running", "gone")]
     key = add_key(shop)
     start(node, request, "run", *PRINTS, CONFMAN_TOKEN=key)
     wait_until(lambda: states() == ["running"], SECONDS, "the program runs")

@@ -267,7 +267,10 @@ class OutsideProjectsTest(Case):
 
 class RawWriteDuringUpgradeTest(Case):
     args = ("--hold-level", "32")
-    test_unvalidated_references_stay_inside = ConfigWriteTest.test_etcd_is_no_way_around
+    write_through_etcd = ConfigWriteTest.test_etcd_is_no_way_around
+
+    def test_unvalidated_references_stay_inside(self):
+        self.write_through_etcd()
 
 
 class ServerStateTest(Case):

@@ -82,7 +82,7 @@ bool cli_describe_value(const json_t *item, const char *name, bool cut, struct b
            (!audience || (json_object_size(value) == 1 && json_object_get(value, "percentage")));
 }
 
-/* Prints a line such as "50 (inherited from default) → 200". Returns true if it says everything. */
+/* Prints a line such as "50 (inherited from default) → 200". True if that says everything. */
 static bool print_effective(const json_t *item)
 {
     struct buf b;

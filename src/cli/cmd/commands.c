@@ -193,7 +193,7 @@ static bool agent_has_https(const struct options *o)
 }
 
 /* True if the verb would use "default" without --environment. Elsewhere that option is a filter, or
- * must be typed, as for a grant or a key. short_names.c handles a project's secrets and services. */
+ * must be typed, as for a grant or a key. short_names.c handles secrets and services. */
 static bool works_in_one_environment(const struct options *o)
 {
     int at = verb_find_option(o->verb, "environment");

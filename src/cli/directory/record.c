@@ -1,4 +1,4 @@
-/* Asks the server whose work a plan would override, and has it record what the directory manages. */
+/* Asks the server whose work a plan would override, and has it record the managed objects. */
 #include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>

@@ -743,30 +743,6 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     add_error(c, meant->now ? ERR_GUARD_ROLLOUT : ERR_ROLLOUT_UNDER_WAY, &f);
 }
 
-static void check_environment(struct validator *c, struct span key, bool deletes)
-{
-    const struct kv_txn *txn = c->resolving.txn;
-    const char *why;
-    c->changes_environments = true;
-    /* These changes to an environment need no check:
-     * - A batch step, because the whole batch was validated in advance.
-     * - A forced deletion.
-     * - A deletion by a full rollback. At the revision being restored, the environment may already
-     *   have had children but no stored record. That is valid, so deleting the record does not
-     *   break the children. */
-    if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
-        return;
-    enum err e = deletes
-                     ? environment_check_no_orphans(c->callbacks, c->kv, txn, key, c->scratch, &why)
-                     : environment_check_count_and_inheritance(c->callbacks->links, c->kv, txn, key,
-                                                               c->scratch, &why);
-    if (e == ERR_OK)
-        return;
-    struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
-    struct span text = arena_format_span(c->arena, "environment %.*s: %s", SPAN_ARG(name), why);
-    add_error(c, e, &(struct config_error){ .message = text });
-}
-
 /* Returns false if the put uses a dependency that the caller may not read. */
 static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 {
@@ -799,6 +775,18 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
+/* Checks the write of a schema, a guard or an environment. */
+static void check_definition(struct validator *c, const struct kv_op *op, struct span key)
+{
+    bool deletes = op->type == KV_OP_DELETE;
+    if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
+        config_validate_schema_definition(c, &op->put);
+    if (span_starts(key, keys_prefix(KEYS_GUARD)))
+        config_validate_guard_write(c, key, deletes ? NULL : &op->put);
+    if (span_starts(key, keys_prefix(KEYS_ENV)))
+        config_validate_environment_write(c, key, deletes);
+}
+
 /* Validates one operation of the transaction. Sets *configs to true if the key is of a kind that
  * guards can protect: a config, a flag, shared flag rules or an environment's record. Returns false
  * if validation should stop. */
@@ -824,14 +812,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     project_warn_of_nested_name(c->callbacks, c->kv, key, c->scratch);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
-    if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
-        config_validate_schema_definition(c, &op->put);
-    if (span_starts(key, keys_prefix(KEYS_GUARD)))
-        config_validate_guard_write(c, key, deletes ? NULL : &op->put);
-    if (span_starts(key, keys_prefix(KEYS_ENV))) {
-        check_environment(c, key, deletes);
-        config_check_lost_ancestors(c, key);
-    }
+    check_definition(c, op, key);
     *configs = *configs || impact_analysis_applies_to_key(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;

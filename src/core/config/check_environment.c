@@ -68,7 +68,7 @@ static bool becomes_broken(struct impact *m, const struct impact_value *v, struc
            !resolves(m, v, IMPACT_AFTER, arena) && !m->over && resolves(m, v, IMPACT_BEFORE, arena);
 }
 
-void config_check_lost_ancestors(struct validator *c, struct span key)
+static void check_lost_ancestors(struct validator *c, struct span key)
 {
     struct span environment = span_from(key, keys_prefix(KEYS_ENV).len);
     struct impact m = {
@@ -98,4 +98,36 @@ void config_check_lost_ancestors(struct validator *c, struct span key)
                   &(struct config_error){
                       .message = SPAN("the environment inherits too many configs to check the "
                                       "references to them: use force=true") });
+}
+
+/* ---- records ---- */
+
+static void check_inheritance(struct validator *c, struct span key, bool deletes)
+{
+    const struct kv_txn *txn = c->resolving.txn;
+    const char *why;
+    c->changes_environments = true;
+    /* These changes to an environment need no check:
+     * - A batch step, because the whole batch was validated in advance.
+     * - A forced deletion.
+     * - A deletion by a full rollback. At the revision being restored, the environment may already
+     *   have had children but no stored record. That is valid, so deleting the record does not
+     *   break the children. */
+    if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
+        return;
+    enum err e = deletes
+                     ? environment_check_no_orphans(c->callbacks, c->kv, txn, key, c->scratch, &why)
+                     : environment_check_count_and_inheritance(c->callbacks->links, c->kv, txn, key,
+                                                               c->scratch, &why);
+    if (e == ERR_OK)
+        return;
+    struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
+    struct span text = arena_format_span(c->arena, "environment %.*s: %s", SPAN_ARG(name), why);
+    add_error(c, e, &(struct config_error){ .message = text });
+}
+
+void config_validate_environment_write(struct validator *c, struct span key, bool deletes)
+{
+    check_inheritance(c, key, deletes);
+    check_lost_ancestors(c, key);
 }

@@ -49,7 +49,7 @@ void config_validate_guard_write(struct validator *c, struct span key, const str
 bool config_require_environment(struct validator *c, struct span name);
 bool config_check_environment_of_put(struct validator *c, const struct kv_put *put);
 /* `key` is an environment's record that the transaction puts or deletes (check_environment.c). */
-void config_check_lost_ancestors(struct validator *c, struct span key);
+void config_validate_environment_write(struct validator *c, struct span key, bool deletes);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
 

@@ -291,15 +291,33 @@ static const char *suggest_namespace(const struct written_config *k, const struc
                         shown(k, span_from(u->text, strlen("secret:"))));
 }
 
+/* An environment that the project does not list, such as "default", has no folder. */
+static bool lacks_folder(const struct written_config *k, const struct secret_use *u)
+{
+    return span_equal(project_folder(k, u), k->reader) &&
+           !project_has(k->project.environments, k->reader);
+}
+
+static const char *describe_missing(const struct written_config *k, const struct secret_use *u,
+                                    enum err e, bool reveals)
+{
+    struct arena *scratch = k->c->scratch;
+    const char *lacks = arena_format(scratch, "has no field \"%s\"", shown(k, u->field));
+    return arena_format(scratch,
+                        "cannot be resolved in environment %.*s: the secret %s in namespace "
+                        "%.*s %s; write the secret first",
+                        SPAN_ARG(k->reader), shown(k, u->path), SPAN_ARG(u->name_space),
+                        !reveals && u->field.len ? arena_format(scratch, "is missing or %s", lacks)
+                        : e == ERR_REFERENCE_UNKNOWN ? lacks
+                                                     : "is missing");
+}
+
 /* Returns true if the write was refused. Outside projects, a refusal would tell any writer which
  * secrets exist, so one who may not reveal the secret is not refused. */
 static bool check_exists(const struct written_config *k, const struct secret_use *u, bool is_new)
 {
     struct arena *scratch = k->c->scratch;
-    /* An environment that the project does not list, such as "default", has no folder. */
-    if (u->external || u->indirect || !k->c->callbacks->peek_secret ||
-        (span_equal(project_folder(k, u), k->reader) &&
-         !project_has(k->project.environments, k->reader)))
+    if (u->external || u->indirect || !k->c->callbacks->peek_secret || lacks_folder(k, u))
         return false;
     bool reveals = may_reveal(k, u), in_project = k->project.name.len;
     bool refuses = is_new && (in_project || (reveals && !k->c->consent->forced));
@@ -311,17 +329,8 @@ static bool check_exists(const struct written_config *k, const struct secret_use
                report(k, u, true, e,
                       arena_format(scratch, "cannot be checked: %s", err_native_text(e)));
     const char *why = e == ERR_SECRET_NOT_FOUND ? suggest_namespace(k, u) : NULL;
-    if (!why && (reveals || refuses)) {
-        const char *lacks = arena_format(scratch, "has no field \"%s\"", shown(k, u->field));
-        why =
-            arena_format(scratch,
-                         "cannot be resolved in environment %.*s: the secret %s in namespace "
-                         "%.*s %s; write the secret first",
-                         SPAN_ARG(k->reader), shown(k, u->path), SPAN_ARG(u->name_space),
-                         !reveals && u->field.len ? arena_format(scratch, "is missing or %s", lacks)
-                         : e == ERR_REFERENCE_UNKNOWN ? lacks
-                                                      : "is missing");
-    }
+    if (!why && (reveals || refuses))
+        why = describe_missing(k, u, e, reveals);
     return why && report(k, u, refuses, ERR_REFERENCE_UNKNOWN, why);
 }
 

@@ -26,8 +26,8 @@ struct span environment_record_key(struct arena *arena, struct span name)
 }
 
 /* Fast path for reading an environment's parent: matches the record against the two exact forms
- * that environment_encode_record mostly writes. Validating a write reads every environment's record, which
- * would be slow with the JSON parser. */
+ * that environment_encode_record mostly writes. Validating a write reads every environment's
+ * record, which would be slow with the JSON parser. */
 static bool parse_canonical_record(struct span record, struct span *parent)
 {
     struct span head = SPAN("{\"parent\":\""), tail = SPAN("\"}");

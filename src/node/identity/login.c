@@ -472,6 +472,14 @@ static bool is_unary_etcd_call(const struct call *call)
     return call->method && call->method->api == GRPC_ETCD && grpc_method_is_unary(call->method);
 }
 
+static void note_session_request(struct call *call, const struct http_request *head)
+{
+    struct span said;
+    if (!call->method || strcmp(call->method->name, "Authenticate") == 0)
+        call->caller.wants_session =
+            http_header_find(head, "x-confman-login", &said) && span_is(said, "session");
+}
+
 void login_authenticate_from_headers(struct call *call, const struct http_request *head)
 {
     struct caller *c = &call->caller;
@@ -484,9 +492,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
         !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && is_unary_etcd_call(call) && !look)
         return;
-    if (!call->method || strcmp(call->method->name, "Authenticate") == 0)
-        c->wants_session =
-            http_header_find(head, "x-confman-login", &said) && span_is(said, "session");
+    note_session_request(call, head);
     if (!find_credential(call, head, &said, &c->basic)) {
         if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;

@@ -329,10 +329,27 @@ static bool start_change(struct call *call, enum err *e)
     return true;
 }
 
-void access_on_rest_reply(struct call *call, const struct reply *reply)
+static void finish(struct call *call, const struct reply *reply)
 {
     const struct access_request *a = call->rest->access;
     struct access_facts f = { .token = SPAN_NONE };
+    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_BACKCHANNEL) {
+        (a->verb == ACCESS_OIDC_BACKCHANNEL ? oidc_continue_backchannel_logout(call)
+                                            : on_oidc_reply(call, reply));
+        return;
+    }
+    if (a->verb == ACCESS_LOGIN && a->cookie)
+        login_end_replaced_session(call);
+    if (a->verb == ACCESS_LOGIN)
+        f.token = reply->login.token;
+    if (a->verb == ACCESS_LOGOUT)
+        f.logout_url = a->back;
+    respond(call, &f);
+}
+
+void access_on_rest_reply(struct call *call, const struct reply *reply)
+{
+    const struct access_request *a = call->rest->access;
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
         return;
@@ -364,18 +381,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         call_end(call, e);
         return;
     }
-    if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_BACKCHANNEL) {
-        (a->verb == ACCESS_OIDC_BACKCHANNEL ? oidc_continue_backchannel_logout(call)
-                                            : on_oidc_reply(call, reply));
-        return;
-    }
-    if (a->verb == ACCESS_LOGIN && a->cookie)
-        login_end_replaced_session(call);
-    if (a->verb == ACCESS_LOGIN)
-        f.token = reply->login.token;
-    if (a->verb == ACCESS_LOGOUT)
-        f.logout_url = a->back;
-    respond(call, &f);
+    finish(call, reply);
 }
 
 /* A request that needs no authorization has no request to the store. */

@@ -128,6 +128,26 @@ static void name_services(struct reading *r, struct grant *g)
     g->prefix = arena_take(r->arena, &b);
 }
 
+static enum err read_verbs(struct reading *r, const json_t *value, struct grant *g)
+{
+    const json_t *verb;
+    size_t i;
+    json_array_foreach(json_object_get(value, "verbs"), i, verb)
+    {
+        const char *word = json_string_value(verb), *why = grant_verb(g, word);
+        if (why && word && strlen(word) <= VERB_SHOWN_MAX)
+            why = arena_format(r->arena, "\"%s\" is not valid here: %s", word, why);
+        if (why)
+            return http_refuse(r->detail, ERR_BAD_REQUEST, why);
+    }
+    if (!g->verbs)
+        return http_refuse(
+            r->detail, ERR_BAD_REQUEST,
+            "a grant wants verbs: read, propose, approve, put, delete, publish, "
+            "write, admin; of secrets reveal, write, admin; of services read, write");
+    return ERR_OK;
+}
+
 /* {"environment", "namespace" or "services", "prefix", "verbs": [...]} */
 static enum err read_grant(struct reading *r, const json_t *value, struct grants *out)
 {
@@ -136,9 +156,9 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
                                           [GRANT_SERVICES] = "services" };
     static const char *const fields[] = { "environment", "namespace", "services",
                                           "prefix",      "verbs",     NULL };
-    const json_t *prefix = json_object_get(value, "prefix"), *place = NULL, *verb;
+    const json_t *prefix = json_object_get(value, "prefix"), *place = NULL;
     struct grant g = { .of = GRANT_CONFIGS };
-    size_t i, named = 0;
+    size_t named = 0;
     for (int of = 0; of <= GRANT_SERVICES; of++) {
         const json_t *one = json_object_get(value, places[of]);
         g.of = one ? (enum grant_of)of : g.of;
@@ -161,19 +181,9 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
                            "the name of an environment or a namespace is empty or has a slash");
     if (g.of == GRANT_SERVICES)
         name_services(r, &g);
-    json_array_foreach(json_object_get(value, "verbs"), i, verb)
-    {
-        const char *word = json_string_value(verb), *why = grant_verb(&g, word);
-        if (why && word && strlen(word) <= VERB_SHOWN_MAX)
-            why = arena_format(r->arena, "\"%s\" is not valid here: %s", word, why);
-        if (why)
-            return http_refuse(r->detail, ERR_BAD_REQUEST, why);
-    }
-    if (!g.verbs)
-        return http_refuse(
-            r->detail, ERR_BAD_REQUEST,
-            "a grant wants verbs: read, propose, approve, put, delete, publish, "
-            "write, admin; of secrets reveal, write, admin; of services read, write");
+    enum err e = read_verbs(r, value, &g);
+    if (e != ERR_OK)
+        return e;
     if (r->ask->verb == ACCESS_ROLE_REVOKE) { /* see access_plan_revocation */
         r->ask->revoked = ARENA_NEW(r->arena, struct grant);
         *r->ask->revoked = g;

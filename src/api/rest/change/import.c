@@ -1,5 +1,4 @@
 /* Import: what is asked, and the file. Whatever the format, it is a tree of JSON first. */
-#include <ctype.h>
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
@@ -190,6 +189,12 @@ static void read_first(struct rest_call *c, struct arena *arena)
     c->request.txn = (struct kv_txn){ .success = look, .n_success = 1 };
 }
 
+static bool ends_in_word(struct span text)
+{
+    uint8_t last = text.len ? text.data[text.len - 1] : 0, lower = last | 0x20;
+    return (last >= '0' && last <= '9') || (lower >= 'a' && lower <= 'z');
+}
+
 static const char *find_unfit_option(struct import *m, enum docfile_format format)
 {
     if (m->flags && (m->prefix.len || m->keep.len || m->nested || m->references_as_text))
@@ -227,7 +232,7 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
             detail, ERR_BAD_REQUEST,
             "replace deletes every config that the file lacks, so it needs a prefix: "
             "give --below PREFIX (prefix= over REST), or an empty one for all configs");
-    if (m->replace && m->prefix.len && isalnum(m->prefix.data[m->prefix.len - 1]))
+    if (m->replace && ends_in_word(m->prefix))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "replace would also delete the configs whose names only begin with this "
                            "word; end the prefix with a separator, such as a slash");

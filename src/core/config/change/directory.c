@@ -333,6 +333,17 @@ static struct entry renew(struct recorder *r, struct entry e)
     return e;
 }
 
+static void add_new_entries(struct recorder *r, struct buf *b)
+{
+    for (size_t i = 0; i < r->defined.n; i++) {
+        const struct change *x = &r->defined.items[i];
+        /* Who may only propose cannot claim an object that exists. */
+        bool creates = change_set_find(&r->q->changes, x->key) && !kv_get(r->kv, x->key, 0);
+        if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, creates))
+            add_entry(b, renew(r, (struct entry){ .key = x->key }));
+    }
+}
+
 static struct span rewrite(struct recorder *r, struct span rest, bool own, struct arena *arena)
 {
     struct entry e;
@@ -353,13 +364,8 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
         if (x)
             x->there = true;
     }
-    for (size_t i = 0; own && i < r->defined.n; i++) {
-        const struct change *x = &r->defined.items[i];
-        /* Who may only propose cannot claim an object that exists. */
-        bool creates = change_set_find(&r->q->changes, x->key) && !kv_get(r->kv, x->key, 0);
-        if (!x->there && !(i && span_equal(x[-1].key, x->key)) && may_change(r, x->key, creates))
-            add_entry(&b, renew(r, (struct entry){ .key = x->key }));
-    }
+    if (own)
+        add_new_entries(r, &b);
     origin = own && r->renewed ? origin_of(r->q, arena) : origin;
     if (b.len && origin.len)
         add_entry(&b, (struct entry){ .key = origin });
