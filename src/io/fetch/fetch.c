@@ -10,6 +10,8 @@
 #include <strings.h>
 #include "base/check.h"
 #include "base/redact.h"
+#include "base/text.h"
+#include "base/url.h"
 #include "base/version.h"
 #include "io/library/library.h"
 
@@ -88,37 +90,21 @@ static bool is_near(struct span host)
            (inet_pton(AF_INET, text, ip) == 1 && ip[0] == IN_LOOPBACKNET);
 }
 
-static bool is_port(const char *text, const char *end)
-{
-    size_t len = (size_t)(end - text);
-    return strspn(text, "0123456789") == len && len <= 5 &&
-           (!len || strtol(text, NULL, 10) <= 65535);
-}
-
-/* Returns the host of what follows "scheme://", or an empty span if that is malformed (RFC 3986
- * 3.2). This runs on the event loop, where libcurl's parser may not be loaded. */
-static struct span host_of(const char *rest)
-{
-    for (const char *c = rest; *c; c++)
-        if ((unsigned char)*c <= ' ' || *c == 0x7f)
-            return SPAN_NONE;
-    const char *end = rest + strcspn(rest, "/?#");
-    const char *at = memchr(rest, '@', (size_t)(end - rest)), *host = at ? at + 1 : rest;
-    size_t len = strcspn(host, ":/?#@\\[]{}!$'\"^`*<>=;,+&()");
-    if (host[0] == '[') {
-        len = strcspn(host, "]/?#@");
-        if (host[len++] != ']')
-            return SPAN_NONE;
-    }
-    bool good = host + len == end || (host[len] == ':' && is_port(host + len + 1, end));
-    return good ? span_of(host, len) : SPAN_NONE;
-}
-
+/* This runs on the event loop, where libcurl's parser may not be loaded. */
 bool fetch_allows(const char *url)
 {
-    if (strncasecmp(url, "https://", 8) == 0)
-        return host_of(url + 8).len > 0;
-    return strncasecmp(url, "http://", 7) == 0 && is_near(host_of(url + 7));
+    struct span text = span_text(url), host;
+    struct url u;
+    uint16_t port;
+    if (ascii_has_control_char(text) || strchr(url, ' ') || !url_parse(span_cut(&text, '#'), &u) ||
+        span_contains(u.login, SPAN("@")) || !url_parse_host(u.hosts, &host, &port) || !host.len)
+        return false;
+    if (u.hosts.data[0] == '[')
+        host = span_of(u.hosts.data, host.len + 2);
+    else if (strcspn((const char *)host.data, ":\\[]{}!$'\"^`*<>=;,+&()") < host.len)
+        return false;
+    return strncasecmp(url, "https:", 6) == 0 ||
+           (strncasecmp(url, "http:", 5) == 0 && is_near(host));
 }
 
 /* libcurl decides where a request goes, so it must agree that plain HTTP stays on this machine. */

@@ -7,6 +7,7 @@
  *
  * The sources are AZURE_CLIENT_SECRET, AZURE_FEDERATED_TOKEN_FILE (a workload identity), and then a
  * managed identity. */
+#include "base/url.h"
 #include "io/kms/kms_int.h"
 
 #define PREFIX "azure:"
@@ -18,16 +19,15 @@ struct key {
 /* Splits https://HOST/keys/NAME[/VERSION]. */
 static bool parse_key(struct kms_call *c, const char *url, struct key *out)
 {
-    const char *scheme_end = strstr(url, "://");
-    const char *path = scheme_end ? strchr(scheme_end + 3, '/') : NULL;
+    struct url u;
     *out = (struct key){ "", "", "" };
-    if (!path || strncmp(path, "/keys/", 6) != 0)
+    if (!url_parse(span_text(url), &u) || !span_starts(u.target, SPAN("/keys/")))
         return false;
-    struct span rest = span_text(path + 6);
-    out->vault = arena_text(&c->arena, span_of(url, (size_t)(path - url)));
+    struct span rest = span_from(u.target, strlen("/keys/"));
+    out->vault = arena_text(&c->arena, span_of(url, strlen(url) - u.target.len));
     out->name = arena_text(&c->arena, span_cut(&rest, '/'));
     out->version = arena_text(&c->arena, span_cut(&rest, '/'));
-    return !rest.len && !strpbrk(out->vault, "?#@") && kms_is_name(out->name, "-") &&
+    return !rest.len && !strpbrk(out->vault, "#@") && kms_is_name(out->name, "-") &&
            (!out->version[0] || kms_is_name(out->version, ""));
 }
 

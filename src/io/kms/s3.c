@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <strings.h>
 #include <time.h>
+#include "base/url.h"
 #include "io/cipher/cipher.h"
 #include "io/kms/kms_int.h"
 #include "wire/xml/xml.h"
@@ -75,18 +76,19 @@ static bool find_base(struct bucket *b, const char *name)
 static bool parse_url(struct bucket *b, const char *url)
 {
     struct kms_call *c = &b->call;
-    struct span query = span_text(s3_is_url(url) ? url + 5 : ""), path = span_cut(&query, '?');
-    const char *name = arena_text(&c->arena, span_cut(&path, '/'));
-    b->path = arena_text(&c->arena, path);
-    b->folder = path.len ? kms_join_url(c, b->path, "/") : "";
+    struct url u;
+    bool is_url = url_parse(span_text(url), &u) && s3_is_url(url) && !u.has_login;
+    const char *name = arena_text(&c->arena, u.hosts);
+    b->path = arena_text(&c->arena, u.path);
+    b->folder = u.path.len ? kms_join_url(c, b->path, "/") : "";
     const char *all = arena_format(&c->arena, "/%s", b->folder);
-    if (!kms_is_name(name, "._-"))
+    if (!is_url || !kms_is_name(name, "._-"))
         return kms_fail(c, "the URL must have the form s3://BUCKET/PREFIX");
     if (strstr(all, "//") || strstr(all, "/./") || strstr(all, "/../") ||
-        ascii_has_control_char(path))
+        ascii_has_control_char(u.path))
         return kms_fail(c, "the prefix cannot contain //, /./, /../ or a control character");
     c->region = kms_getenv(c, "AWS_REGION", kms_getenv(c, "AWS_DEFAULT_REGION", "us-east-1"));
-    return parse_query(b, query) && find_base(b, name);
+    return parse_query(b, u.query) && find_base(b, name);
 }
 
 /* The caller must call close_bucket, also after a failure. */

@@ -42,7 +42,7 @@ void sql_format_expiration(int64_t ms, char out[SQL_TIME_BYTES]);
 enum mysql_tls { TLS_PREFERRED, TLS_OFF, TLS_UNVERIFIED, TLS_VERIFIED };
 struct mysql_url {
     struct span host, socket, database, ca_file;
-    unsigned port;
+    uint16_t port;
     enum mysql_tls tls;
 };
 /* Returns NULL, or what is wrong. */

@@ -1,6 +1,6 @@
 /* Checks and parses the URL of a database. The server uses this too, so it needs no library. */
-#include "base/number.h"
 #include "base/text.h"
+#include "base/url.h"
 #include "io/sql/sql_int.h"
 
 #define HAS_LOGIN "the URL contains a user or a password; give them separately"
@@ -54,18 +54,8 @@ static const char *check_postgres(struct span url)
 
 static bool parse_address(struct span address, struct mysql_url *out)
 {
-    int64_t port = 3306;
-    if (skip(&address, "[")) {
-        out->host = span_cut(&address, ']');
-        if (address.len && !skip(&address, ":"))
-            return false;
-    } else {
-        out->host = span_cut(&address, ':');
-    }
-    if (address.len && (!number_read(address, &port) || port < 1 || port > UINT16_MAX))
-        return false;
-    out->port = (unsigned)port;
-    return out->host.len > 0;
+    out->port = 3306;
+    return url_parse_host(address, &out->host, &out->port) && out->host.len;
 }
 
 static const char *parse_mysql_query(struct span query, struct mysql_url *out)

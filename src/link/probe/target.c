@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/url.h"
 #include "link/probe/probe_int.h"
 #include "wire/http/http.h"
 
@@ -16,18 +17,6 @@ bool probe_parse_kind(struct span text, enum probe_kind *out)
             return true;
         }
     return false;
-}
-
-static bool port_read(struct span text, uint16_t *out)
-{
-    uint32_t port = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.data[i] < '0' || text.data[i] > '9' || port > 6553)
-            return false;
-        port = port * 10 + (text.data[i] - '0');
-    }
-    *out = (uint16_t)port;
-    return port > 0 && port <= UINT16_MAX;
 }
 
 /* Rejects spaces and control characters, which could break the request line or inject headers. */
@@ -48,22 +37,14 @@ static size_t length_through_last(struct span s, char c)
 }
 
 /* Parses "host[:port]". The host may be left out if there is a port. */
-static bool authority_read(struct span text, bool port_needed, struct probe_target *out)
+static bool authority_read(struct span text, uint16_t default_port, struct probe_target *out)
 {
-    size_t colon = length_through_last(text, ':');
-    if (colon < length_through_last(text, ']'))
-        colon = 0;
-    bool has_port = colon && colon < text.len;
     out->authority = text;
-    out->host = colon ? span_of(text.data, colon - 1) : text;
-    if (has_port ? !port_read(span_from(text, colon), &out->port) : port_needed || !out->host.len)
+    if (!url_parse_host(text, &out->host, &out->port) || (!out->host.len && !out->port))
         return false;
-    if (span_starts(out->host, SPAN("["))) {
-        if (out->host.len < 3 || out->host.data[out->host.len - 1] != ']')
-            return false;
-        out->host = span_of(out->host.data + 1, out->host.len - 2);
-    }
-    return is_plain(text) && !length_through_last(text, '@') && !length_through_last(text, '/');
+    out->port = out->port ? out->port : default_port;
+    return out->port && is_plain(text) && !length_through_last(text, '@') &&
+           !length_through_last(text, '/');
 }
 
 /* True for a plain file name: it cannot leave the script directory or name a hidden file. */
@@ -81,27 +62,16 @@ static size_t length_until(struct span s, const char *any)
     return n;
 }
 
-static bool has_scheme(struct span url, const char *scheme)
-{
-    size_t len = strlen(scheme);
-    for (size_t i = 0; i < len; i++)
-        if (i == url.len || http_lower(url.data[i]) != (uint8_t)scheme[i])
-            return false;
-    return true;
-}
-
 static bool url_read(struct span text, struct probe_target *out)
 {
-    out->tls = has_scheme(text, "https://");
-    if (ascii_has_control_char(text) || (!out->tls && !has_scheme(text, "http://")))
+    struct url url;
+    if (ascii_has_control_char(text) || !url_parse(span_cut(&text, '#'), &url))
         return false;
-    struct span rest = span_from(text, out->tls ? 8 : 7);
-    size_t end = length_until(rest, "/?#"), fragment = length_until(rest, "#");
-    size_t host = length_through_last(span_of(rest.data, end), '@');
-    out->user = span_of(rest.data, host ? host - 1 : 0);
-    out->port = out->tls ? 443 : 80;
-    out->path = end < fragment ? span_of(rest.data + end, fragment - end) : SPAN("/");
-    return authority_read(span_of(rest.data + host, end - host), false, out);
+    out->tls = http_is_word(url.scheme, "https");
+    out->user = url.login;
+    out->path = url.target.len ? url.target : SPAN("/");
+    return (out->tls || http_is_word(url.scheme, "http")) &&
+           authority_read(url.hosts, out->tls ? 443 : 80, out);
 }
 
 bool probe_parse_target(enum probe_kind kind, struct span text, bool tls, struct probe_target *out)
@@ -119,7 +89,7 @@ bool probe_parse_target(enum probe_kind kind, struct span text, bool tls, struct
         return is_file(text);
     size_t end = kind == PROBE_GRPC ? length_until(text, "/") : text.len;
     out->path = end < text.len ? span_from(text, end + 1) : SPAN_NONE;
-    return authority_read(span_of(text.data, end), true, out);
+    return authority_read(span_of(text.data, end), 0, out);
 }
 
 /* ---- redirects ---- */

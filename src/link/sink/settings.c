@@ -1,6 +1,8 @@
 /* Parses and validates the settings of a sink, from its file and from --set. */
 #include "base/nearest.h"
 #include "base/number.h"
+#include "base/text.h"
+#include "base/url.h"
 #include "link/sink/sink.h"
 #include "wire/http/http.h"
 
@@ -38,67 +40,48 @@ enum { SETTINGS = sizeof(table) / sizeof(*table) };
 
 /* ---- URLs ---- */
 
-static char *split_at(char *text, char *at)
-{
-    if (!at)
-        return text + strlen(text);
-    *at = 0;
-    return at + 1;
-}
-
-static bool decode(const char *text, struct arena *arena, const char **out)
+static bool decode(struct span text, struct arena *arena, const char **out)
 {
     struct span plain;
-    if (http_decode(span_text(text), false, arena, &plain) != ERR_OK)
+    if (http_decode(text, false, arena, &plain) != ERR_OK)
         return false;
     *out = arena_text(arena, plain);
     return true;
 }
 
-/* True if the text after the last colon of an HTTP host is not a port number. */
-static bool has_invalid_port(const char *host)
-{
-    const char *colon = strrchr(host, ':');
-    return colon && !strchr(colon, ']') && colon[1 + strspn(colon + 1, "0123456789")];
-}
-
 /* True if the URL's password seems to contain an unescaped @, / or ?. The rest of the password
- * would then be parsed as the host or path, and leak into status reports and error messages. Call
- * this before the credentials are removed from `u->hosts`. */
-static bool splits_password(const struct sink_url *u)
+ * would then be parsed as the host or path, and leak into status reports and error messages. */
+static bool splits_password(const struct url *u, const char *query)
 {
-    const char *at = strrchr(u->hosts, '@');
-    bool later_at = strchr(u->path, '@') || strchr(u->query, '@');
-    bool has_password = at && memchr(u->hosts, ':', (size_t)(at - u->hosts));
-    bool postgres = strncmp(u->scheme, "postgres", 8) == 0;
-    if (has_password && !u->path[0] && u->query[strcspn(u->query, "=@")] == '@')
+    const struct span at = SPAN("@"), colon = SPAN(":");
+    bool later_at = span_contains(u->target, at), has_password = span_contains(u->login, colon);
+    bool postgres = span_starts(u->scheme, SPAN("postgres"));
+    struct span host;
+    uint16_t port;
+    if (has_password && !u->path.len && query[strcspn(query, "=@")] == '@')
         return true;
-    if (strncmp(u->scheme, "http", 4) == 0)
-        return later_at && has_invalid_port(at ? at : u->hosts);
+    if (span_starts(u->scheme, SPAN("http")))
+        return later_at && !url_parse_host(u->hosts, &host, &port);
     /* In a PostgreSQL URL without a path, even an "@" in the query is unsafe. libpq takes
      * everything before the first "@" as the credentials, unless a slash comes first. */
-    if (!at)
-        return later_at && (strchr(u->hosts, ':') || (postgres && !u->path[0]));
-    return (postgres && strchr(u->hosts, '@') != at) || (has_password && strchr(u->path, '@'));
+    if (!u->has_login)
+        return later_at && (span_contains(u->hosts, colon) || (postgres && !u->path.len));
+    return (postgres && span_contains(u->login, at)) ||
+           (has_password && span_contains(u->path, at));
 }
 
 bool sink_url_parse(const char *text, struct arena *arena, struct sink_url *out)
 {
-    char *scheme = arena_text(arena, span_text(text)), *mark = strstr(scheme, "://");
-    if (!mark)
+    struct url u;
+    if (!url_parse(span_text(text), &u))
         return false;
-    char *rest = split_at(scheme, mark) + 2;
-    *out = (struct sink_url){ .scheme = scheme, .user = "", .password = "", .hosts = rest };
-    out->query = split_at(rest, strchr(rest, '?'));
-    out->path = split_at(rest, strchr(rest, '/'));
-    char *at = strrchr(rest, '@');
-    if (splits_password(out))
-        return false;
-    if (!at)
-        return true;
-    out->hosts = split_at(rest, at);
-    return decode(split_at(rest, strchr(rest, ':')), arena, &out->password) &&
-           decode(rest, arena, &out->user);
+    *out = (struct sink_url){ .scheme = arena_text(arena, u.scheme),
+                              .hosts = arena_text(arena, u.hosts),
+                              .path = arena_text(arena, u.path),
+                              .query = arena_text(arena, u.query) };
+    struct span password = u.login, user = span_cut(&password, ':');
+    return !splits_password(&u, out->query) && decode(user, arena, &out->user) &&
+           decode(password, arena, &out->password);
 }
 
 const char *sink_url_format_redacted(const struct sink_url *url, struct arena *arena)
