@@ -196,12 +196,19 @@ export function access(view) {
     const path = rolePath(r.name);
     // A grant may still need to read the same keys.
     const removable = (p) =>
-      p.right === "readwrite" && r.grants.some((g) => isReadBy(p, g)) ? { ...p, right: "write" } : p;
+      p.right === "readwrite" && r.grants.some((g) => isReadBy(p, g))
+        ? { ...p, right: "write" }
+        : p;
     async function remove(revoke) {
       const { grants, permissions } = await get(path);
       const { warning, version } = await revoke();
       // The version keeps this from undoing what somebody else has changed since.
-      const restore = () => call("PUT", path, { grants, permissions, version }).then(read);
+      const restore = () =>
+        call("PUT", path, { grants, permissions, version }).then(read, async (e) => {
+          if (e.status !== 412) throw e;
+          await read();
+          throw new Error(`Somebody changed ${r.name} meanwhile. Check its permissions.`);
+        });
       note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
       if (warning) complain(new Error(sentence(warning)));
       read();

@@ -221,7 +221,6 @@ export function configDrawer(view, grid, key, environment) {
         (x) => x !== environment,
       );
     const rollout = grid.rolloutOf(key, environment);
-    clients.node.hidden = Boolean(rollout && !rollout.waiting); // the rollout shows who runs what
     store.follow(names);
     update(
       notices,

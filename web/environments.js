@@ -17,7 +17,7 @@ const stage = (name) => (name === DEFAULT ? 0 : isProduction(name) ? 2 : 1);
  * Parents first and production last.
  * @param {string} [linked] is included even if the server does not list it, so that a link never
  *   opens another environment
- * @returns {Promise<{name: string, parent?: string}[]>}
+ * @returns {Promise<{name: string, parent?: string, unlisted?: boolean}[]>}
  */
 export async function environments(linked) {
   const { items, more } = await get("/v1/environments").catch((e) =>
@@ -27,7 +27,7 @@ export async function environments(linked) {
     .roles.flatMap((r) => r.grants)
     .map((g) => g.environment);
   for (const name of [DEFAULT, linked, ...granted])
-    if (name && !items.some((x) => x.name === name)) items.push({ name });
+    if (name && !items.some((x) => x.name === name)) items.push({ name, unlisted: true });
   items.more = more; // the server has not listed all
   const rank = new Map(items.map((x) => [x, stage(x.name) * 10 + chainOf(items, x.name).length]));
   return items.sort((a, b) => rank.get(a) - rank.get(b) || a.name.localeCompare(b.name));
@@ -200,7 +200,8 @@ async function manage() {
       if (!name.value) nameField.refuse("An environment needs a name.");
       all = await environments();
       draw();
-      if (all.some((x) => x.name === name.value)) nameField.refuse(`${name.value} exists already.`);
+      if (all.some((x) => x.name === name.value && !x.unlisted))
+        nameField.refuse(`${name.value} exists already.`);
       const record = recordOf(parent.value),
         said = `${name.value} is added.`;
       await call("PUT", pathOf(name.value), record).then(

@@ -115,7 +115,10 @@ export function keysCard(project, changed) {
       ...of,
       body: [body, field("Valid for", ttl)],
       submit: () =>
-        call("POST", path + query, { ...fields(), ttl_s: ttl.value ? Number(ttl.value) : undefined }),
+        call("POST", path + query, {
+          ...fields(),
+          ttl_s: ttl.value ? Number(ttl.value) : undefined,
+        }),
     });
     if (!made) return;
     changed();

@@ -11,6 +11,10 @@ const REWORDINGS = [
   [/: see errors; change them first, or force the change with force=true$/, ". Change them first"],
   [/: see errors; register one, or force the write$/, ". Register one first"],
   [/: see errors$/, ""],
+  [
+    /; correct the name, or create it with: confman environment set \S+$/,
+    ". Correct the name, or add it under “Manage environments…”",
+  ],
   [/ with a change_log$/, " with a reason. Select fewer"],
   [/[,;:] (or use |to delete it anyway, use \?)?force=true\b.*$/, ""],
   [

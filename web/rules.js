@@ -211,7 +211,10 @@ function guardForm(text, stored, names, edited) {
 
 // The server keeps a guard's omitted fields, so the ones that the form has cleared are named.
 const withNulls = (text, stored) =>
-  pretty({ ...Object.fromEntries(Object.keys(stored ?? {}).map((x) => [x, null])), ...parse(text) });
+  pretty({
+    ...Object.fromEntries(Object.keys(stored ?? {}).map((x) => [x, null])),
+    ...parse(text),
+  });
 
 // rule is null for a new one.
 function drawRule(view, kind, rule, names, changed) {

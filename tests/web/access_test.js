@@ -23,7 +23,7 @@ module.exports = {
       "confman/config/default/audited/one",
     ]);
     await page.enter("User", "nobody at all");
-    await page.see("No line matches on this member");
+    await page.see("No line matches");
     await close(page);
   },
 
@@ -105,27 +105,26 @@ module.exports = {
     });
     const page = await open("#/access");
     const chips = page.getByRole("row", { name: "mixed" }).locator(".chip", { hasText: /^key/ });
-    await becomes(
-      () => chips.allTextContents(),
-      [
-        "key confman/env/dev: read, write",
-        "key confman/flagset/dev: read, write",
-        "keys confman/schema/a/…: read, write",
-        "keys confman/secret/…: read, write",
-      ],
-    );
-    await page.hit(/^Remove key confman\/flagset/);
-    await becomes(() => chips.count(), 3);
-    const { permissions } = await api("GET", "roles/mixed");
-    assert.strictEqual(permissions.find((p) => p.key === "confman/flagset/dev").right, "read");
+    // What a grant includes is not listed again.
+    await page.see("a/… in dev: read, write, approve, admin");
+    await becomes(() => chips.allTextContents(), ["keys confman/secret/…: read, write"]);
     await page.hit(/^Remove a\/… in secret/);
     await page.see("keeps this right through a wider permission");
     await api("PUT", "roles/mixed", {
       grants: [{ environment: "dev", prefix: "a/", verbs: ["read"] }],
-      permissions: [{ prefix: "confman/draft/", right: "readwrite" }],
+      permissions: [
+        { prefix: "confman/draft/", right: "readwrite" },
+        { key: "confman/flagset/dev", right: "readwrite" },
+      ],
     });
     await page.reload();
-    await becomes(() => chips.allTextContents(), ["keys confman/draft/…: read, write"]);
+    const drafts = "keys confman/draft/…: read, write";
+    await becomes(() => chips.allTextContents(), [drafts, "key confman/flagset/dev: read, write"]);
+    // The grant keeps its right to read the segments.
+    await page.hit(/^Remove key confman\/flagset/);
+    await becomes(() => chips.allTextContents(), [drafts]);
+    const { permissions } = await api("GET", "roles/mixed?ranges=true");
+    assert.strictEqual(permissions.find((p) => p.key === "confman/flagset/dev").right, "read");
     await api("DELETE", "roles/mixed");
     await close(page);
   },

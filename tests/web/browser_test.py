@@ -22,6 +22,7 @@ from web.demo import shop
 from web.rotating import rotating
 from web.static_site import static_site
 from web.three_regions import three_regions
+from web.upgraded import upgraded
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SELECTED = os.environ.get("PAGE_TESTS", "").split()
@@ -62,6 +63,8 @@ def test_web_ui():
             environment["PAGE_TEAMS"] = json.dumps({"url": teams.url, "binary": confman_bin()})
         if wanted("rotation_"):
             environment["PAGE_ROTATION"] = servers.enter_context(rotating())
+        if wanted("flags_report_a_split"):
+            environment["PAGE_UPGRADED"] = servers.enter_context(upgraded())
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
         if wanted("manual_site"):

@@ -30,6 +30,7 @@ module.exports = {
   },
 
   async environments_and_what_they_inherit() {
+    await api("PUT", "environments/base", {});
     await put("inherit/limit", 10, "number", "base");
     const page = await open("#/configs?find=inherit");
     await page.menu("More", "Manage environments…");

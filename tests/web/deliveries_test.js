@@ -20,7 +20,7 @@ async function post(page, path, data, method = "POST") {
 async function connect(key, host) {
   const instance = { frozen: false, stop: new AbortController() };
   const headers = { authorization: `Bearer ${key}`, "content-type": "application/json" };
-  const { body } = await fetch(`${SHOP}/v1/subscribe?key=${KEY}&resolve=true&runs=0`, {
+  const { body } = await fetch(`${SHOP}/v1/subscribe?prefix=${KEY}&resolve=true&runs=0`, {
     headers: { ...headers, "x-confman-client": `till; instance=${host}; host=${host}` },
     signal: instance.stop.signal,
   });
@@ -92,7 +92,7 @@ module.exports = {
 
     await developer.visit(`#/drafts?id=${draft}`);
     await developer.see("Rolled back by reviewer. Too many.");
-    assert.equal(await developer.getByRole("button", { name: /^Publish/ }).count(), 0);
+    assert.equal(await developer.getByRole("button", { name: /^Publish\b/ }).count(), 0);
     await inspect(developer, "draft-rolled-back");
     await developer.getByRole("link", { name: "See the rollout" }).click();
     await developer.see("1 client still runs its values.");

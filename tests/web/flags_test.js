@@ -127,6 +127,7 @@ module.exports = {
   },
 
   async a_boolean_config_in_production_asks_first() {
+    await api("PUT", "environments/production", {});
     await api("PUT", "config/asks?environment=production", { value: true });
     const page = await open("#/configs?show=production&find=asks");
     await page.hit("asks in production", "switch");
@@ -134,9 +135,11 @@ module.exports = {
     await page.getByRole("switch", { checked: false }).waitFor();
     await close(page);
     await api("DELETE", "config/asks?environment=production");
+    await api("DELETE", "environments/production");
   },
 
   async flags_are_sorted_switched_and_deleted_together() {
+    await api("PUT", "environments/production", {});
     for (const [name, percentage] of Object.entries({ a: 20, b: 5, c: 10 }))
       await api("PUT", `flags/${name}?environment=production`, { percentage });
     const page = await open("#/flags?show=production&sort=%2Bproduction");
@@ -154,6 +157,7 @@ module.exports = {
     }
     assert.deepStrictEqual((await api("GET", "flags?environment=production")).flags, []);
     await close(page);
+    await api("DELETE", "environments/production");
   },
 
   async flags_keep_what_the_form_cannot_show() {
@@ -429,22 +433,24 @@ module.exports = {
   },
 
   async flags_report_a_split_that_evaluation_ignores() {
-    const targeting = { fractional: Object.entries({ on: 99.5, off: 0.5 }) };
-    // The flag API refuses such a split, but an earlier release or a raw write may have stored it.
-    await api("POST", "../v3/kv/put", {
-      key: btoa("confman/flag/default/decimal"),
-      value: btoa(JSON.stringify({ ...ON_OFF, targeting })),
-    });
-    const page = await open("#/flag?environment=default&name=decimal");
-    assert.strictEqual(await variant("decimal", { targetingKey: "a" }), "off");
+    const base = process.env.PAGE_UPGRADED;
+    async function served() {
+      const answer = await fetch(`${base}/v1/flags/decimal:evaluate`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ context: { targetingKey: "a" } }),
+      });
+      return (await answer.json()).variant;
+    }
+    const page = await open("#/flag?environment=default&name=decimal", {}, base);
+    assert.strictEqual(await served(), "off");
     await page.see("weights are not integers");
     await page.enter("Percentage", "99.5");
     await page.publish();
     await page.see("published as version 2");
     await page.see("Invalid split → 99.5%");
-    assert.strictEqual(await variant("decimal", { targetingKey: "a" }), "on");
+    assert.strictEqual(await served(), "on");
     await close(page);
-    await api("DELETE", "flags/decimal");
   },
 
   async flags_of_rare_shapes_are_described_and_edited() {

@@ -18,7 +18,7 @@ async function pair(name) {
 async function remove(name, guard) {
   await api("DELETE", `guards/${guard}`);
   for (const x of [`${name}-prod`, name]) {
-    await api("POST", `import?format=json&replace=true&environment=${x}`, {});
+    await api("POST", `import?format=json&replace=true&prefix=&environment=${x}`, {});
     for (const flag of (await api("GET", `flags?own=true&environment=${x}`)).flags)
       await api("DELETE", `flags/${flag.name}?environment=${x}`);
     await api("DELETE", `environments/${x}`);
@@ -151,7 +151,7 @@ module.exports = {
     await page.see("Published by");
     assert.strictEqual((await send("GET", "config/pa/limit?environment=pa-prod")).status, 404);
 
-    await guard("pa/", { rollout: true });
+    await guard("pa/", { approvals: null, author_may_approve: null, rollout: true });
     await page.visit("#/flags");
     await page.menu("More", "Manage environments…");
     await page.choose("Parent of pa-prod", "pa");
@@ -167,17 +167,16 @@ module.exports = {
     const before = { rollout: { waves: [{}], bake_s: 7 }, flags: true };
     await api("PUT", "guards/kept-", before);
     const page = await open("#/rules?kind=guard&key=kept-");
-    await page.see("raw writes through etcd's API bypass the guard");
     await page.hit("Changes must be rolled out in waves", "checkbox");
     await page.hit("Changes must be rolled out in waves", "checkbox");
-    await page.hit("Refuse raw writes", "checkbox");
+    await page.hit("Let writes through etcd's API skip the review", "checkbox");
     await inspect(page, "guard-editor");
     await page.hit("Review");
     await page.hit("Save");
     await page.see("is saved.");
     assert.deepStrictEqual((await api("GET", "guards/kept-")).guard, {
       ...before,
-      refuse_raw: true,
+      refuse_raw: false,
     });
     await api("DELETE", "guards/kept-");
     await close(page);

@@ -87,6 +87,7 @@ module.exports = {
   async a_long_grid_reads_only_what_it_needs() {
     const name = (i) => `long/${i < 19000 ? "a" : "z"}/${100000 + i}`;
     await putAll(Array.from({ length: 20000 }, (_, i) => [`confman/config/long/${name(i)}`, "x"]));
+    await api("PUT", "environments/long-2", {});
     await put(name(19998), "own", "string", "long-2");
     const page = await open("#/drafts");
     let asked = 0;

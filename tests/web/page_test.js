@@ -2,8 +2,8 @@
 // nothing), CHROMIUM. Waits for what is seen, never for time. Prints "N passed, M failed".
 const { openedSince, picture, start, stop } = require("./browser.js");
 
-// In this order: the first needs an empty server, access_test.js turns sign-in on, and the last
-// adds hundreds of projects to the shop.
+// In this order: the first needs an empty server, access_test.js turns sign-in on, and the last two
+// leave hundreds of projects and a rollout in the shop.
 const tests = {
   ...require("./overview_test.js"),
   ...require("./configs_test.js"),
@@ -18,7 +18,6 @@ const tests = {
   ...require("./vault_test.js"),
   ...require("./sinks_test.js"),
   ...require("./rollouts_test.js"),
-  ...require("./deliveries_test.js"),
   ...require("./mesh_test.js"),
   ...require("./services_test.js"),
   ...require("./search_test.js"),
@@ -37,6 +36,7 @@ const tests = {
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
   ...require("./projects_test.js"),
+  ...require("./deliveries_test.js"),
 };
 
 // A deadline for each test, because the time of the whole suite depends on the machine's load. It

@@ -90,11 +90,14 @@ module.exports = {
   },
 
   async promotion_applies_only_what_was_reviewed() {
+    await api("PUT", "environments/up", {});
     for (const name of ["up-a", "up-b"]) await api("PUT", `environments/${name}`, { parent: "up" });
     await put("up/limit", 50, "number", "up");
     await put("up/limit", 200, "number", "up-a");
     await put("up/left", 1, "number", "up-a");
-    await put("up/db", "${secret:up/@env/db#password}", "string", "up-a");
+    await api("PUT", "config/up/db?environment=up-a&force=true", {
+      value: "${secret:up/@env/db#password}",
+    });
     const page = await open("#/configs?show=up-a/up-b&prefix=up/");
     await page.hit("Promote…");
     await page.choose("From", "up-a");
@@ -103,10 +106,16 @@ module.exports = {
     await inspect(page, "promote");
     await page.hit("Cancel");
     for (const key of ["db", "limit"]) await cell(page, key, 0).getByRole("checkbox").click();
+    await page.hit("Promote selected…");
+    await page.see("In up-b now");
+    await page.hit("Review");
+    await page.see("The secret of ${secret:up/@env/db#password} is missing.");
+    await page.getByRole("button", { name: "Promote", exact: true, disabled: true }).waitFor();
+    await inspect(page, "promote-refused");
+    await page.hit("Cancel");
+    await page.hit("up/db", "checkbox");
     for (const isStale of [true, false]) {
-      await page.hit(isStale ? "Promote selected…" : "Review");
-      if (isStale) await page.see("In up-b now").then(() => page.hit("Review"));
-      await page.see("The secret of ${secret:up/@env/db#password} is missing.");
+      await page.hit("Review");
       await page.locator(".gone", { hasText: "50" }).waitFor();
       await inspect(page, "promote-review");
       if (isStale) await put("up/limit", 300, "number", "up-a");
@@ -120,6 +129,7 @@ module.exports = {
   },
 
   async a_large_import_is_proposed_and_published() {
+    await api("PUT", "environments/vast", {});
     const page = await open("#/configs?show=vast&environment=vast&do=import");
     await page.enter("Content", `{${Array.from({ length: 5000 }, (_, i) => `k${i}: 1`)}}`);
     await page.hit("Review");

@@ -21,7 +21,15 @@ module.exports = {
     await accessible(page);
     await page.hit("Propose");
     await page.hit(/^Open draft \d/, "link");
-    await api("POST", `drafts/${page.url().split("=").pop()}:approve`, {});
+    await page.see("It needs 2 approvals from someone other than anonymous.");
+    assert.strictEqual(await page.getByRole("button", { name: "Approve" }).count(), 0);
+    const approve = `drafts/${page.url().split("=").pop()}:approve`;
+    assert.strictEqual((await send("POST", approve, {})).status, 403);
+    // An approval that was valid stops counting when the guard is tightened.
+    await api("PUT", "guards/agreed/", { author_may_approve: true });
+    await api("POST", approve, {});
+    await api("PUT", "guards/agreed/", { author_may_approve: null });
+    await page.reload();
     await page.see("This does not count: authors cannot approve their own draft.");
     assert.strictEqual((await read("agreed/limit")).value, 1);
     await api("DELETE", "guards/agreed/");

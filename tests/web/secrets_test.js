@@ -109,7 +109,9 @@ module.exports = {
     await page.see("Version 1 is destroyed.");
     await page.see("No config that you can read refers to it.");
     await put("uses/escaped", "$${secret:secret/db/main}");
-    await put("uses/another", "${secret:secret/db/main2#password}");
+    await api("PUT", "config/uses/another?force=true", {
+      value: "${secret:secret/db/main2#password}",
+    });
     await put("uses/field", "shop:${secret:secret/db/main#password}@db");
     await put("uses/nested", { logins: ["${secret:secret/db/main}"] });
     await page.see("uses/nested");
@@ -117,7 +119,7 @@ module.exports = {
     await becomes(() => users.allTextContents(), ["uses/field", "uses/nested"]);
     await accessible(page);
     for (const name of ["Delete version 4", "Delete"]) await page.hit(name);
-    await page.see("Other objects refer to it. Change them first.");
+    await page.see("Configs refer to this secret; change them first.");
     await page.locator("dialog .problem li", { hasText: "uses/field" }).waitFor();
     await page.hit("Cancel");
     await page.hit("uses/field", "link");

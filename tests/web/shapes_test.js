@@ -123,6 +123,7 @@ module.exports = {
   },
 
   async shapes_new_config_over_an_inherited_one_is_reviewed() {
+    await api("PUT", "environments/elder", {});
     await api("PUT", "environments/heir", { parent: "elder" });
     await put("handed-down", 5, "number", "elder");
     const page = await open("#/configs");
@@ -136,10 +137,14 @@ module.exports = {
     await close(page);
     await api("DELETE", "config/handed-down?environment=elder");
     await api("DELETE", "environments/heir");
+    await api("DELETE", "environments/elder");
   },
 
   async shapes_undeclared_parent_is_shown() {
-    await api("PUT", "environments/orphan", { parent: "undeclared" });
+    // Only etcd's API accepts a parent that does not exist.
+    const record = { key: btoa("confman/env/orphan"), value: btoa('{"parent":"undeclared"}') };
+    const body = JSON.stringify(record);
+    assert.ok((await fetch(`${BASE}/v3/kv/put`, { method: "POST", body })).ok);
     const page = await open("#/flags");
     await page.menu("More", "Manage environments…");
     assert.strictEqual(await page.field("Parent of orphan").inputValue(), "undeclared");

@@ -76,11 +76,14 @@ module.exports = {
     await page.see("keys a/…: read");
     await store("readwrite", "a/", "b/");
     await page.hit("Remove keys a/…: read from stale");
-    await page.see("Somebody changed stale meanwhile.");
-    await page.hit("Remove keys a/…: read, write from stale");
-    await page.getByRole("button", { name: "Undo" }).focus();
+    // Only the right that was shown is removed.
+    await page.see("keys b/…: read, write");
+    await page.hit("Remove keys a/…: write from stale");
+    await page.getByText("keys a/…: write").waitFor({ state: "detached" });
+    await page.getByRole("button", { name: "Undo" }).last().focus();
     await store("read", "c/");
     await page.hit("Undo");
+    await page.see("Somebody changed stale meanwhile.");
     await page.see("keys c/…: read");
     assert.strictEqual((await api("GET", "roles/stale")).permissions.length, 1);
     await close(page);
@@ -101,6 +104,7 @@ module.exports = {
   async stale_environments_keep_their_parent() {
     // The parent is empty, because inheriting another test's guarded configs would need approval.
     await api("PUT", "environments/stale-empty", {});
+    await api("PUT", "environments/stale-base", {});
     const page = await open("#/configs");
     await page.menu("More", "Manage environments…");
     await page.enter("New environment", "stale");
@@ -115,9 +119,11 @@ module.exports = {
     await close(page);
     await api("DELETE", "environments/stale");
     await api("DELETE", "environments/stale-empty");
+    await api("DELETE", "environments/stale-base");
   },
 
   async stale_inheritance_is_updated() {
+    await api("PUT", "environments/elder", {});
     await put("heirloom", "from-elder", "string", "elder");
     await api("PUT", "environments/heir", {});
     const page = await open("#/configs?show=heir&everywhere=1&prefix=heirloom");
@@ -127,6 +133,7 @@ module.exports = {
     await close(page);
     await api("DELETE", "environments/heir");
     await api("DELETE", "config/heirloom?environment=elder");
+    await api("DELETE", "environments/elder");
   },
 
   async refusals_keep_names_and_digits() {

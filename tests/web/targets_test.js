@@ -10,6 +10,14 @@ module.exports = {
     await page.visit("#/configs?key=target/limit&environment=unlisted");
     await page.see("in unlisted, not set");
     await page.enter("Value", "2");
+    await page.hit("Review");
+    await page.see("There is no environment unlisted. Correct the name, or add it under");
+    await page.hit("Cancel");
+    await page.menu("More", "Manage environments…");
+    await page.enter("New environment", "unlisted");
+    await page.choose("Inherits from", "Nothing");
+    await page.hit("Add");
+    await page.see("unlisted is added.");
     await page.publish();
     await page.see("in unlisted, version 1");
     assert.strictEqual((await read("target/limit")).value, 1);
@@ -17,7 +25,26 @@ module.exports = {
     await page.see("target is not in other");
     await close(page);
     await api("DELETE", "config/target/limit?environment=unlisted");
+    await api("DELETE", "environments/unlisted");
     await api("DELETE", "config/target/limit");
+  },
+
+  async target_of_a_grant_can_be_created() {
+    const page = await open("icon.svg");
+    const grants = [{ environment: "granted", prefix: "", verbs: ["read"] }];
+    const roles = [{ name: "early", grants, permissions: [] }];
+    await page.route("**/v1/me", async (route) =>
+      route.fulfill({ json: { ...(await (await route.fetch()).json()), roles } }),
+    );
+    await page.goto(page.url().replace("icon.svg", "#/configs"));
+    await page.menu("More", "Manage environments…");
+    await page.field("Parent of granted").waitFor();
+    await page.enter("New environment", "granted");
+    await page.choose("Inherits from", "Nothing");
+    await page.hit("Add");
+    await page.see("granted is added.");
+    await close(page);
+    await api("DELETE", "environments/granted");
   },
 
   async views_create_in_the_chosen_place() {
