@@ -71,6 +71,12 @@ def poll(read, is_wanted, what):
     return value
 
 
+def typed(value):
+    """The fields of a change that stores the value, also over a config of another type."""
+    types = {str: "string", int: "number", bool: "boolean"}
+    return dict(value=value, type=types.get(type(value), "json"))
+
+
 class SecureCluster(Cluster):
     """Three members with TLS and a seal. call() acts as root."""
 

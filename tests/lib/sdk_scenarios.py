@@ -10,7 +10,7 @@ import itertools
 from concurrent.futures import ThreadPoolExecutor
 
 from lib.node import free_port
-from lib.sdk import LANGUAGES, PASSWORD, SDKS, SECONDS, Driver, Program, Relay, poll
+from lib.sdk import LANGUAGES, PASSWORD, SDKS, SECONDS, Driver, Program, Relay, poll, typed
 
 SCENARIOS = {}
 TOKEN_WORDS = ("token", "credentials", "401")
@@ -90,7 +90,7 @@ class Application:
         for key, value in values.items():
             environment, key = key if isinstance(key, tuple) else (self.language, key)
             changes.append(dict(environment=environment, key=key,
-                                **(dict(op="delete") if value is DELETE else dict(value=value))))
+                                **(dict(op="delete") if value is DELETE else typed(value))))
         self.call("POST", "/v1/txn", dict(changes=changes))
 
     def write_timeout(self, more=()):

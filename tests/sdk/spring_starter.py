@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from lib.node import ROOT, Node, free_port
-from lib.sdk import SECONDS, Driver, Program, poll
+from lib.sdk import SECONDS, Driver, Program, poll, typed
 from lib.seal import make_key
 from lib.web import curl
 
@@ -42,7 +42,7 @@ def node(tmp_path_factory):
 def write(node, **values):
     """One transaction; None deletes. db__url stands for app/db/url."""
     changes = [dict(key="app/" + key.replace("__", "/"),
-                    **(dict(op="delete") if value is None else dict(value=value)))
+                    **(dict(op="delete") if value is None else typed(value)))
                for key, value in values.items()]
     answer = curl(node.url + "/v1/txn", "-H", "Content-Type: application/json",
                   "-d", json.dumps(dict(changes=changes)))
