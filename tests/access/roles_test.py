@@ -81,7 +81,7 @@ class Roles(ProjectTest):
         left = self.root.post("roles/p?action=revoke", grant("a/", "approve"))
         self.assertEqual(left["grants"], [grant("a/", "read", "put", "delete")])
 
-    def test_an_old_body_undoes_no_revocation(self) -> None:
+    def test_an_old_body_undoes_no_revocation(self):
         self.root.put("roles/s", dict(grants=[grant("a/", "read"), grant("b/", "read")]))
         for path, revoke in (("users/u", dict(remove_roles=["s"])),
                              ("users/w", dict(disabled=True)),

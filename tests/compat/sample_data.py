@@ -191,7 +191,7 @@ def write_long_changes(release: Release, site: Site) -> list[Request]:
 def write_credentials(release: Release, site: Site) -> list[Request]:
     def key_of(*words: str) -> dict[str, str]:
         return {"token": json.loads(site.run(*words, "--output", "json", user=ROOT_USER))["key"]}
-    logins = {"user": ANN}, key_of("service-account", "key", "add", "ci"), {}
+    logins: tuple[dict, ...] = {"user": ANN}, key_of("service-account", "key", "add", "ci"), {}
     requests: list[Request] = [
         {"path": path, "login": login} for login in logins
         for path in ("config/shop/workers", "config/billing/rate", "secrets/db")]

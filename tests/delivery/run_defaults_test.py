@@ -30,15 +30,15 @@ while True:
 
 
 class RunDefaultsTest(SecretsCase):
-    def memory(self) -> pathlib.Path:
+    def memory(self):
         folder = tempfile.mkdtemp(dir="/dev/shm")
         self.addCleanup(shutil.rmtree, folder)
         return pathlib.Path(folder)
 
-    def write_once(self, *options: str) -> None:
+    def write_once(self, *options):
         self.node.cli.must("run", "--prefix", self.id_ + "/", "--once", *options)
 
-    def test_a_prefix_is_required(self) -> None:
+    def test_a_prefix_is_required(self):
         self.config("host", "a", "?environment=default")
         self.assertIn("--prefix ''", self.node.cli.expect(2, "run", "--", "env").stderr)
         with Node() as node:
@@ -46,7 +46,7 @@ class RunDefaultsTest(SecretsCase):
             self.assertEqual(node.cli.must("run", "--prefix", "", "--", "printenv", "APP_HOST"),
                              "a\n")
 
-    def test_a_broken_reference_is_not_passed_as_text(self) -> None:
+    def test_a_broken_reference_is_not_passed_as_text(self):
         self.config("host", "$${HOME}")
         process = self.start(script='echo "$HOST"; exec sleep 600')
         self.assertEqual(process.stdout.readline(), "${HOME}\n")
@@ -59,7 +59,7 @@ class RunDefaultsTest(SecretsCase):
         self.assertEqual((done.stdout, "cannot be resolved" in done.stderr), ("", True))
         self.stop(process)
 
-    def test_a_single_instance_gets_a_rotated_secret_at_once(self) -> None:
+    def test_a_single_instance_gets_a_rotated_secret_at_once(self):
         self.rotate("old")
         self.config("password", self.reference())
         processes = [self.start("--client", name, "--spread", "24h",
@@ -69,13 +69,13 @@ class RunDefaultsTest(SecretsCase):
         for process in processes:
             self.assertEqual([process.stdout.readline() for _ in range(2)], ["old\n", "new\n"])
 
-    def test_options_without_an_effect_are_refused(self) -> None:
+    def test_options_without_an_effect_are_refused(self):
         for options in (("--follow-secrets=false",), ("--spread", "1s", "--on-change", "none"),
                         ("--map", "a=A", "--map", "a=B"), ("--file", "a=x", "--file", "a=y"),
                         ("--file", "a=x", "--file", "b=x")):
             self.node.cli.expect(2, "run", "--prefix", "", *options, "--", "true")
 
-    def test_a_reload_command_cannot_deliver_a_variable(self) -> None:
+    def test_a_reload_command_cannot_deliver_a_variable(self):
         self.config("host", "a")
         self.start("--on-change", "exec:true", script=APPLICATION)
         self.await_states(("running", False))
@@ -83,7 +83,7 @@ class RunDefaultsTest(SecretsCase):
         self.await_states(("needs_restart", False))
 
     @pytest.mark.check
-    def test_only_named_variables_matter_to_a_program_with_files(self) -> None:
+    def test_only_named_variables_matter_to_a_program_with_files(self):
         self.config("port", 80)
         self.config("host", "a")
         template = pathlib.Path(self.folder, "template")
@@ -97,7 +97,7 @@ class RunDefaultsTest(SecretsCase):
         self.config("host", "b")
         self.await_states(("needs_restart", False))
 
-    def test_every_signal_is_forwarded(self) -> None:
+    def test_every_signal_is_forwarded(self):
         program = pathlib.Path(self.folder, "program.py")
         program.write_text(PRINTS_SIGNALS, encoding="ascii")
         process = self.start(script=f"exec {sys.executable} {program}")
@@ -106,7 +106,7 @@ class RunDefaultsTest(SecretsCase):
             process.send_signal(number)
             self.assertEqual(process.stdout.readline(), f"{int(number)}\n")
 
-    def test_a_suspended_program_suspends_the_job(self) -> None:
+    def test_a_suspended_program_suspends_the_job(self):
         self.config("host", "a")
         shell, terminal = pty.fork()
         if not shell:
@@ -127,7 +127,7 @@ class RunDefaultsTest(SecretsCase):
         os.write(terminal, b"resumed\n")
         wait_until(lambda: "resumed" in read_lines(self.log), SECONDS, "the program continues")
 
-    def test_a_file_keeps_its_mode_but_a_secret_is_not_for_everybody(self) -> None:
+    def test_a_file_keeps_its_mode_but_a_secret_is_not_for_everybody(self):
         self.config("host", "a")
         self.rotate("old")
         plain, secret = self.memory() / "plain", self.memory() / "secret"
@@ -143,7 +143,7 @@ class RunDefaultsTest(SecretsCase):
         self.assertEqual({p.stat().st_mode & 0o777 for p in (plain, secret)}, {0o400})
 
     @unittest.skipIf(os.geteuid(), "only root can give a file away")
-    def test_a_file_keeps_its_owner_unless_anybody_could_have_planted_it(self) -> None:
+    def test_a_file_keeps_its_owner_unless_anybody_could_have_planted_it(self):
         self.config("host", "a")
         for folder_mode, expected in (0o755, (33, 33, 0o644)), (0o1777, (0, 0, 0o600)):
             path = self.memory() / "file"
@@ -159,7 +159,7 @@ class RunDefaultsTest(SecretsCase):
 @pytest.mark.check
 class MountedFileTest(unittest.TestCase):
     @isolated
-    def test_a_mounted_file_is_overwritten(self) -> None:
+    def test_a_mounted_file_is_overwritten(self):
         with Node() as node:
             source, target = (pathlib.Path(node.folder, name) for name in ("source", "target"))
             source.write_text("a longer text", encoding="ascii")

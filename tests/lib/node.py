@@ -248,6 +248,7 @@ class ServerTest(unittest.TestCase):
     tls = False
     args: tuple[str, ...] = ()
     environments: tuple[str, ...] = ()
+    node: Node
 
     @classmethod
     def setUpClass(cls):

@@ -1,6 +1,8 @@
 """Projects with a member of each role and their keys, on a server with authentication."""
 import unittest
 
+from lib.http_client import RestClient
+from lib.node import Node
 from lib.seal import sealed_node
 
 MEMBERS = ("viewer", "developer", "approver", "owner")
@@ -54,6 +56,9 @@ class Team:
 class ProjectTest(unittest.TestCase):
     """The tests of a class share a server with a seal key, `root`, and the team `shop`."""
     args: tuple[str, ...] = ()
+    node: Node
+    root: RestClient
+    shop: Team
 
     @classmethod
     def setUpClass(cls):

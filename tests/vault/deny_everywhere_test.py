@@ -150,7 +150,7 @@ def test_version_one_mounts(w: World) -> None:
     w.rest.expect(403, "GET", "secrets/a?namespace=flat")
 
 
-def test_a_subscription_loses_the_secret(w: World) -> None:
+def test_a_subscription_loses_the_secret(w):
     path = f"/v1/subscribe?prefix={w.name}/&resolve=true"
     with contextlib.closing(Events(w.node.port, path,
                                    {"Authorization": "Bearer " + w.token})) as events:

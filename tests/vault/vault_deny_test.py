@@ -122,7 +122,7 @@ class DenyTest(unittest.TestCase):
         self.root.write("sys/policy/bob", policy=rule(OPEN, "read"))
         self.assertEqual([over_rest(t) for t in tokens], [200, 200])
 
-    def test_the_deny_of_a_lost_role_ends_a_watch_before_its_next_event(self) -> None:
+    def test_the_deny_of_a_lost_role_ends_a_watch_before_its_next_event(self):
         self.root.write("sys/policy/lost", policy="# no rules yet")
         self.root.native("PUT", "roles/lost", grants=[])
         self.user("wanda")
