@@ -403,7 +403,7 @@ dist:
 	@tools/archive.sh $(BINARY)-dist build/confman-$(VERSION)-linux-$$(uname -m).tar.gz
 release:
 	+@tools/release.sh $(MAKE) --no-print-directory dist
-DOCS = parameters metrics rest errors peer region push cli etcd-flags upgrade-steps
+DOCS = parameters metrics rest errors peer region push cli etcd-flags
 docs: all
 	@mkdir -p docs/reference
 	@for d in $(DOCS); do ./confman docs $$d >docs/reference/$$d.md || exit 1; done

@@ -4,7 +4,6 @@
 #include <stdio.h>
 #include <string.h>
 #include "cli/cmd/cmd.h"
-#include "cli/upgrade/upgrade.h"
 #include "io/sql/sql.h"
 #include "node/node.h"
 
@@ -30,8 +29,6 @@ static int docs(const char *what)
         return cli_print_requests_tsv();
     if (strcmp(what, "cli") == 0)
         return cli_print_markdown_docs();
-    if (strcmp(what, "upgrade-steps") == 0)
-        return upgrade_print_markdown();
     int status = node_docs(what);
     return strcmp(what, "man") == 0 ? cli_print_man_page() : status;
 }

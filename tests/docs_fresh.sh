@@ -15,7 +15,7 @@ check() {
         bad=$((bad + 1))
     fi
 }
-for d in parameters metrics rest errors peer region push cli etcd-flags upgrade-steps; do
+for d in parameters metrics rest errors peer region push cli etcd-flags; do
     check docs/reference/$d.md "${CONFMAN_BIN:-./confman}" docs $d
 done
 for d in limits keys; do

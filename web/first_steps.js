@@ -104,10 +104,9 @@ export function firstSteps(view, changed) {
     if (status.revision <= 1) localStorage.setItem(KEPT, "shown");
     if (localStorage.getItem(KEPT) !== "shown") return;
     const [projects, found] = await Promise.all([readProjects(), peek("/v1/search?limit=1")]);
-    projectStep.hidden = !projects; // an older cluster has none
     drawStarts(projects?.[0]?.name);
     const done = [
-      !projects || projects.length > 0,
+      projects?.length > 0,
       found?.items.length > 0,
       health.clients && health.clients.clients.length > 0,
       who().authentication,

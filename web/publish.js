@@ -68,9 +68,6 @@ const transact = (items, query, reason) =>
     change_log: reason || undefined,
   });
 
-// A home region that runs release 0.3 or older cannot switch a flag.
-const lacksSwitch = (e) => e.status === 400 && e.message.includes("must be set or delete");
-
 /**
  * Asks the server what a definition of the item's flag becomes when it is switched on or off.
  * @param {Item} item @param {any} value @param {boolean} on
@@ -78,19 +75,11 @@ const lacksSwitch = (e) => e.status === 400 && e.message.includes("must be set o
 export async function switched(item, value, on) {
   const { kind, environment, key } = item,
     changes = [{ op: on ? "switch_on" : "switch_off", kind, environment, key, value }];
-  try {
-    const plan = await call("POST", "/v1/txn?dry_run=draft", { changes });
-    // Without a change, the result is what the environment has stored.
-    return plan.changed
-      ? plan.items[0].to.value
-      : (await find(urlOf(kind, key, environment, { own: true, stable: true }))).definition;
-  } catch (e) {
-    if (!lacksSwitch(e)) throw e;
-    delete item.op;
-    if (!on) return { ...value, state: "DISABLED" };
-    const enabled = "enabled" in value || undefined;
-    return { ...value, state: "ENABLED", kill: undefined, enabled };
-  }
+  const plan = await call("POST", "/v1/txn?dry_run=draft", { changes });
+  // Without a change, the result is what the environment has stored.
+  return plan.changed
+    ? plan.items[0].to.value
+    : (await find(urlOf(kind, key, environment, { own: true, stable: true }))).definition;
 }
 
 export const withFaults = (e) =>

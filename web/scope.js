@@ -16,7 +16,7 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
 export const projectPath = (name) => `/v1/projects/${encodeURIComponent(name)}`;
 
 /**
- * Returns the user's projects, or null if they cannot be read, as in an older cluster.
+ * Returns the user's projects, or null if they cannot be read.
  * @returns {Promise<Project[] | null>}
  */
 export const readProjects = async () => (await peek("/v1/projects"))?.projects ?? null;

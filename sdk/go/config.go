@@ -158,12 +158,6 @@ func (l *loader[T]) onView(m *message) error {
 	if errors.Is(refusal, ErrRestartNeeded) && l.Get() != nil {
 		refusal = fmt.Errorf("%w to apply %s", ErrRestartNeeded, changedKeys(l.running, items))
 		ack["restart"] = ackText(refusal)
-		// An older server gets no acknowledgement, so that its rollouts wait too.
-		if box := l.stream.mailbox.Load(); box != nil && !box.restart {
-			l.ack = nil
-			l.spec.OnError(refusal)
-			return nil
-		}
 	} else if refusal != nil {
 		ack["error"] = ackText(refusal)
 		refusal = fmt.Errorf("revision %d was refused: %w", m.Revision, refusal)
@@ -189,9 +183,6 @@ func (l *loader[T]) acknowledge() error {
 
 // repeatAck answers configs that the application has already accepted or refused.
 func (l *loader[T]) repeatAck(revision int64) error {
-	if l.ack == nil {
-		return nil
-	}
 	if l.ack["revision"] = revision; l.ack["error"] == nil && l.ack["restart"] == nil {
 		l.revision = revision
 	}

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 )
 
@@ -49,7 +48,7 @@ func (f *Flags) onFlags(m *message) error {
 			Shared: map[string]any{}}
 	}
 	change := f.pending
-	change.Flags.List = append(change.Flags.List, m.Flags.List...)
+	change.Flags = append(change.Flags, m.Flags...)
 	for name, source := range m.Shared {
 		change.Shared[name] = source
 	}
@@ -66,7 +65,7 @@ func (f *Flags) onFlags(m *message) error {
 			set.flags[name] = flag
 		}
 	}
-	set.add(change.Flags.List, old, &f.usage)
+	set.add(change.Flags, old, &f.usage)
 	f.unanswered = 0
 	f.offline.Store(false)
 	f.replace(set)
@@ -120,10 +119,8 @@ func (f *Flags) replace(set *flagSet) {
 // onEnd returns true if the member is up, but will not send flags.
 func (f *Flags) onEnd(e *endpoint, err error) bool {
 	s, failure := f.stream, serverError(err)
-	isOld := errors.Is(err, errTooOld) || failure.Status == http.StatusNotFound ||
-		(failure.Status == http.StatusBadRequest && strings.HasPrefix(failure.Detail, "topic "))
 	triedAll := s.failures > len(f.client.endpoints)
-	if !isOld && !errors.Is(err, ErrDenied) && failure.Status != http.StatusBadRequest {
+	if !errors.Is(err, ErrDenied) && failure.Status != http.StatusBadRequest {
 		if failure.Code != "" && failure.Status < 500 {
 			f.unanswered = 0
 		} else {
@@ -134,12 +131,10 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 	}
 	f.unanswered = 0
 	f.offline.Store(false)
-	if !isOld {
-		refusal := fmt.Errorf("%s refused access to %s: %w", e.name, s.subject, err)
-		f.fail(refusal)
-		s.reportOnce(err.Error(), refusal)
-	}
-	// During an upgrade, another member may still send the flags that are in use.
+	refusal := fmt.Errorf("%s refused access to %s: %w", e.name, s.subject, err)
+	f.fail(refusal)
+	s.reportOnce(err.Error(), refusal)
+	// Another member may still send the flags that are in use.
 	if set := f.set.Load(); failure.Status != http.StatusUnauthorized &&
 		(set == nil || (!set.Remote && triedAll)) {
 		f.replace(&flagSet{Name: f.client.environmentLabel(), Remote: true})

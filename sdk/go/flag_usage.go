@@ -2,7 +2,6 @@ package confman
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 	"sync"
 	"sync/atomic"
@@ -54,7 +53,7 @@ func (f *Flags) sendUsage() {
 	if err == nil {
 		err = decode(resp, nil)
 	}
-	if err != nil && serverError(err).Status != http.StatusNotFound { // release 0.3 has no such route
+	if err != nil {
 		for name, count := range counts {
 			f.usage.add(name, count)
 		}

@@ -44,10 +44,10 @@ func serveFlags(t *testing.T, cache string, refusal int64) *flagServer {
 		}
 		if status := s.refusal.Load(); status != 0 {
 			w.Header().Set("Retry-After", "3600") // ends the start at once
-			http.Error(w, `{"detail":"topic must be drafts"}`, int(status))
+			http.Error(w, `{"detail":"no"}`, int(status))
 			return
 		}
-		for next := `{"type":"welcome","flags":true}`; next != ""; {
+		for next := `{"type":"welcome","restart":true,"flags":true}`; next != ""; {
 			fmt.Fprintf(w, "data: %s\n\n", next)
 			if w.(http.Flusher).Flush(); strings.Contains(next, `"denied"`) {
 				return // so that the next message goes to the next connection
@@ -161,7 +161,7 @@ func TestMemberThatHangsDelaysOnlyOneEvaluation(t *testing.T) {
 	resumed := make(chan struct{})
 	client := serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodGet {
-			http.NotFound(w, r)
+			w.WriteHeader(http.StatusForbidden)
 			return
 		}
 		if n := requests.Add(1); n == 2 {
@@ -207,15 +207,14 @@ func TestResultsAreKeptUntilTheFlagChanges(t *testing.T) {
 	equal(t, f.Evaluate(background, "a", FlagContext{"f": t.Log}).ErrorCode, "INVALID_CONTEXT")
 }
 
-func TestResultsOfAnOldServerSurviveARestart(t *testing.T) {
+func TestResultsAfterADeniedSubscriptionSurviveARestart(t *testing.T) {
 	cache := filepath.Join(t.TempDir(), "cache")
 	for _, user := range []string{"u", "v"} {
-		old := serveFlags(t, cache, 400)
-		equal(t, outcome(old.client.Flags(background), "a", user), "remote server")
-		equal(t, len(old.errors), 0)
-		old.status.Store(404)
-		equal(t, outcome(old.client.Flags(background), "gone", user), "<nil> server FLAG_NOT_FOUND")
-		equal(t, old.client.Close(), nil)
+		s := serveFlags(t, cache, 403)
+		equal(t, outcome(s.client.Flags(background), "a", user), "remote server")
+		s.status.Store(404)
+		equal(t, outcome(s.client.Flags(background), "gone", user), "<nil> server FLAG_NOT_FOUND")
+		equal(t, s.client.Close(), nil)
 	}
 	data, err := os.ReadFile(cache + ".flags")
 	equal(t, []any{err, strings.Contains(string(data), "hunter2")}, []any{nil, false})

@@ -17,7 +17,7 @@ import (
 )
 
 var (
-	errTooOld  = errors.New("the server is too old for resolved subscriptions; upgrade it")
+	errTooOld  = errors.New("the server is older than release 0.4; upgrade it")
 	errRenewed = errors.New("the token was renewed")
 )
 
@@ -27,7 +27,7 @@ type message struct {
 	Warning                    string
 	ID                         *int64
 	Revision                   int64
-	Resolve, Restart, Full     bool
+	Restart, Full              bool
 	PingMS                     int64 `json:"ping_ms"`
 	ReconnectMS                int64 `json:"reconnect_ms"`
 	Configs                    []item
@@ -39,18 +39,14 @@ type message struct {
 	Flags                      flagsField
 }
 
-// flagsField is a boolean in the message welcome, and a list in the message flags.
-type flagsField struct {
-	Supported bool
-	List      []flagSource
-}
+// flagsField is a list in the message flags. The message welcome has a boolean of that name.
+type flagsField []flagSource
 
 func (f *flagsField) UnmarshalJSON(data []byte) error {
-	if bytes.HasPrefix(data, []byte("[")) {
-		return json.Unmarshal(data, &f.List)
+	if !bytes.HasPrefix(data, []byte("[")) {
+		return nil
 	}
-	f.Supported = string(data) == "true"
-	return nil
+	return json.Unmarshal(data, (*[]flagSource)(f))
 }
 
 // goodbye ends a connection to a member that shuts down. Its value is the delay to reconnect.
@@ -62,7 +58,6 @@ func (goodbye) Error() string { return "the member is shutting down" }
 type mailbox struct {
 	endpoint *endpoint
 	path     string
-	restart  bool // the member accepts that field in an acknowledgement
 }
 
 // stream keeps one subscription alive across members. One goroutine runs all of its callbacks.
@@ -396,7 +391,8 @@ func (s *stream) connect(e *endpoint) (err error) {
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
 		err := decode(resp, nil)
-		if strings.HasPrefix(serverError(err).Detail, "unknown query parameter") {
+		if detail := serverError(err).Detail; strings.HasPrefix(detail, "topic must be") ||
+			strings.HasPrefix(detail, "unknown query parameter") {
 			return errTooOld
 		}
 		return err
@@ -420,13 +416,13 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 		}
 		switch m.Type {
 		case "welcome":
-			if (s.kind == "view" && !m.Resolve) || (s.kind == "flags" && !m.Flags.Supported) {
+			if !m.Restart {
 				return errTooOld
 			}
 			if m.PingMS > 0 {
 				silence = 2 * time.Duration(m.PingMS) * time.Millisecond
 			}
-			s.mailbox.Store(&mailbox{e, "/v1/subscribe/" + url.PathEscape(m.Stream), m.Restart})
+			s.mailbox.Store(&mailbox{e, "/v1/subscribe/" + url.PathEscape(m.Stream)})
 		case "goodbye":
 			return goodbye(time.Duration(m.ReconnectMS) * time.Millisecond)
 		case "denied":

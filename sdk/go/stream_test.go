@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -63,7 +64,7 @@ func scripted(t *testing.T, pingMS int, object string) *script {
 			return
 		}
 		s.subscriptions <- r
-		fmt.Fprintf(w, `data: {"type":"welcome","resolve":true,"ping_ms":%d}`+"\n\n", pingMS)
+		fmt.Fprintf(w, `data: {"type":"welcome","restart":true,"ping_ms":%d}`+"\n\n", pingMS)
 		for next := view(1, object); next != ""; {
 			fmt.Fprintf(w, "data: %s\n\n", next)
 			w.(http.Flusher).Flush()
@@ -105,21 +106,17 @@ func TestPanicRestoresTheSnapshot(t *testing.T) {
 	equal(t, []any{config.Get().N, calls, <-s.posts}, []any{2, 3, `{"type":"leave"}`})
 }
 
-func TestOlderServerGetsNoAckIfARestartIsNeeded(t *testing.T) {
-	s := scripted(t, 30000, `{"n": 1}`)
-	_, err := Load(background, s.client, Spec[counter]{Prefix: "app",
-		OnChange: func(c *counter) error {
-			if c.N == 2 {
-				return ErrRestartNeeded
-			}
-			return nil
-		}})
-	equal(t, err, nil)
-	<-s.posts
-	s.views <- view(2, `{"n": 2}`)
-	equal(t, errors.Is(<-s.errors, ErrRestartNeeded), true)
-	s.views <- view(3, `{"n": 1}`)
-	equal(t, <-s.posts, `{"revision":3,"type":"ack"}`)
+func TestServerThatIsTooOldIsReported(t *testing.T) {
+	for status, body := range map[int]string{200: "data: {\"type\":\"welcome\"}\n\n",
+		400: `{"detail":"topic must be drafts"}`} {
+		status, body := status, body
+		client := serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(status)
+			fmt.Fprint(w, body)
+		})
+		s := &stream{client: client, ctx: background, query: func() url.Values { return nil }}
+		fails(t, s.connect(client.endpoints[0]), "older than release 0.4")
+	}
 }
 
 func TestCacheReplacesRefusedFirstView(t *testing.T) {
@@ -276,7 +273,7 @@ func TestRequestsLeaveALeaderlessMemberOnlyForOneThatDelivers(t *testing.T) {
 		return serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet {
 				meanwhile.Store(client.preferred.Load())
-				fmt.Fprintf(w, "data: %s\n\ndata: %s\n\n", `{"type":"welcome","resolve":true}`, message)
+				fmt.Fprintf(w, "data: %s\n\ndata: %s\n\n", `{"type":"welcome","restart":true}`, message)
 				w.(http.Flusher).Flush()
 				<-r.Context().Done()
 			}

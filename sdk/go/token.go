@@ -1,7 +1,6 @@
 package confman
 
 import (
-	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -10,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 // tokenSource caches the token of a file or a callback, and renews it.
@@ -53,14 +53,14 @@ func readToken(path string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read the token file (CONFMAN_TOKEN_FILE): %w", err)
 	}
-	if bytes.HasPrefix(data, []byte{0xff, 0xfe}) || bytes.HasPrefix(data, []byte{0xfe, 0xff}) {
-		data = bytes.ReplaceAll(data[2:], []byte{0}, nil) // ASCII text in UTF-16
+	if !utf8.Valid(data) {
+		return "", fmt.Errorf("token file %s is not UTF-8; save it as UTF-8", path)
 	}
 	return cleanToken(string(data), "token file "+path)
 }
 
 func cleanToken(token, origin string) (string, error) {
-	if token = strings.TrimSpace(strings.TrimPrefix(token, "\uFEFF")); token == "" {
+	if token = strings.TrimSpace(token); token == "" {
 		return "", errors.New(origin + " is empty")
 	}
 	if !isPrintable(token) {

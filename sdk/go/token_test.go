@@ -66,10 +66,13 @@ func TestRefusedTokenIsReadAgain(t *testing.T) {
 	})
 	equal(t, []any{errors.Is(client.Put(background, "k", 1), ErrDenied), requests.Swap(0)},
 		[]any{true, int64(1)})
-	equal(t, os.WriteFile(options.TokenFile, []byte("\xff\xfeb\x00\n\x00"), 0o600), nil)
+	equal(t, os.WriteFile(options.TokenFile, []byte("b\n"), 0o600), nil)
 	equal(t, []any{client.Put(background, "k", 1), requests.Load()}, []any{nil, int64(2)})
-	options.User = "ann"
+	equal(t, os.WriteFile(options.TokenFile, []byte("\xff\xfeb\x00\n\x00"), 0o600), nil)
 	_, err := New(options)
+	fails(t, err, "is not UTF-8")
+	options.User = "ann"
+	_, err = New(options)
 	fails(t, err, "conflicts")
 }
 

@@ -133,7 +133,7 @@ export interface Evaluation {
 
 /**
  * Evaluates flags in the process, and never throws. A few rules need the server, and so do all
- * flags of a server of release 0.3 or older. `evaluate` then waits for the server. `enabled` and
+ * flags if the subscription is denied. `evaluate` then waits for the server. `enabled` and
  * `value` cannot wait: they return its last result for this context, or else the default, and ask
  * in the background. After a timeout, `evaluate` does the same until a server answers again.
  */

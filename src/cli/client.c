@@ -32,7 +32,6 @@ static void on_response(void *context, struct h2_stream *s, int status,
     c->http = status;
     c->request_id[0] = 0;
     for (size_t i = 0; i < n; i++) {
-        c->dry_run = c->dry_run || span_is(headers[i].name, "x-confman-dry-run");
         if (span_is(headers[i].name, "x-request-id"))
             snprintf(c->request_id, sizeof(c->request_id), "%.*s", SPAN_ARG(headers[i].value));
     }
@@ -508,7 +507,7 @@ void client_clear_response(struct client *c)
 {
     c->code = -1;
     c->http = 0;
-    c->over = c->whole = c->dry_run = false;
+    c->over = c->whole = false;
     c->rest = SPAN_NONE;
     buf_reset(&c->in);
     buf_reset(&c->text);
@@ -849,12 +848,6 @@ int client_ask(struct client *c, const char *path, const struct buf *request)
                                                                  : refuse_in_dry_run(path);
 }
 
-int client_report_missing_dry_run(void)
-{
-    return dry_run_print("permissions, and whether the server would accept it; this server has "
-                         "no dry run for the request");
-}
-
 static int await_grpc(struct client *c, bool repeatable)
 {
     int status = EXIT_DONE;
@@ -878,8 +871,9 @@ int client_call(struct client *c, const char *path, const struct buf *request,
     int status = ask_unchecked(c, marked, request);
     if (status == EXIT_DONE)
         status = await_grpc(c, strcmp(path, "/etcdserverpb.KV/Range") == 0);
-    if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED)
-        return client_report_missing_dry_run();
+    if (status == EXIT_DONE && dry_run && c->code == GRPC_UNIMPLEMENTED) /* etcd */
+        return dry_run_print("permissions, and whether the server would accept it; this server has "
+                             "no dry run for the request");
     if (status == EXIT_DONE && c->code != 0)
         status = ended(c, response);
     if (status != EXIT_DONE)

@@ -147,8 +147,6 @@ int client_http(struct client *c, const char *method, const char *path, struct s
     buf_close(&target);
     if (status != EXIT_DONE)
         return status;
-    if (action == DRY_RUN_PREFIX && !c->dry_run && c->http == 404)
-        return client_report_missing_dry_run();
     if (c->http >= 300)
         return c->options->quiet ? EXIT_REFUSED
                                  : cli_print_http_error(c->options, c->http, c->request_id, answer);

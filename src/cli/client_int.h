@@ -32,7 +32,6 @@ struct client {
     bool logging_in;
     bool resumes;        /* the caller can resume this stream at another member */
     bool was_accepted;   /* a gRPC response has arrived, so the credential was valid */
-    bool dry_run;        /* The response is marked as that of a dry run. */
     bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
     int http;            /* status; 0: none yet */
     char request_id[64]; /* the request ID in the HTTP response; empty if it has none */
@@ -60,6 +59,5 @@ bool client_leave_silent_member(struct client *c);
 /* Logs in again and reconnects, after the server has rejected a token that it accepted earlier.
  * Returns true if the request should be repeated, which happens at most once per request. */
 bool client_renew_token(struct client *c);
-int client_report_missing_dry_run(void);
 /* Reports an incomplete response. `may_write` is false if the request is known to be a read. */
 int client_report_cut_off(const struct client *c, bool may_write);

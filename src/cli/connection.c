@@ -224,8 +224,8 @@ static const char *list_failover(const struct options *o, struct arena *arena)
     return list;
 }
 
-/* Warns if TLS options override an http:// endpoint. TLS is still used, as in earlier releases,
- * because plaintext would expose the credentials. */
+/* Warns if TLS options override an http:// endpoint. TLS is still used, because plaintext would
+ * expose the credentials. */
 static void warn_of_http_with_tls(const struct options *o)
 {
     char one[TCP_ADDRESS_MAX];

@@ -118,8 +118,7 @@ const char *contexts_current_name(const struct contexts *c)
     return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));
 }
 
-/* Reads a context's timeout. A whole number of seconds is stored as "timeout", so that earlier
- * releases can read it. Any other duration is stored as "timeout_ms". */
+/* Earlier releases stored a whole number of seconds as "timeout". */
 static int64_t read_timeout_ms(const json_t *stored)
 {
     int64_t seconds = jsonr_get_integer(stored, "timeout");
@@ -188,10 +187,8 @@ bool contexts_put(struct contexts *c, const struct context *context)
         if (text && json_object_set_new(stored, texts[i].name, json_string(text)) != 0)
             ok = false;
     }
-    if (context->timeout_ms % 1000)
+    if (context->timeout_ms)
         json_object_set_new(stored, "timeout_ms", json_integer(context->timeout_ms));
-    else if (context->timeout_ms)
-        json_object_set_new(stored, "timeout", json_integer(context->timeout_ms / 1000));
     if (context->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
     set_extra(c, "renewable", context->name, context->login_is_renewable ? context->token : NULL);

@@ -19,12 +19,10 @@ struct context {
 };
 
 /* The contexts file, which is JSON of the form {"current": NAME, "contexts": {NAME: {...}},
- * "renewable": {NAME: TOKEN}, "clusters": {NAME: ID}, "projects": {NAME: PROJECT}}. The last three
- * fields are kept outside the contexts because earlier releases reject unknown fields in a context.
+ * "renewable": {NAME: TOKEN}, "clusters": {NAME: ID}, "projects": {NAME: PROJECT}}.
  *
- * "renewable" marks a login that can be repeated with the stored password. It holds a copy of the
- * login token instead of a boolean. If an earlier release then stores a different login, the copy
- * no longer matches, and the mark has no effect. */
+ * "renewable" marks a login that can be repeated with the stored password. The mark is a copy of
+ * the login's token, so it has no effect on another login. */
 struct contexts {
     struct user_file file;
     json_t *root, *all; /* the whole file, and its "contexts" field */

@@ -64,11 +64,10 @@ static bool has_dry_run_field(struct span body)
 
 enum dry_run_action dry_run_classify_http(const char *method, const char *path, struct span body)
 {
-    /* Routes on which every server release supports ?dry_run and responds with the changes. */
+    /* Routes that respond to ?dry_run with the changes. */
     static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
                                                 "/v1/txn", NULL };
-    /* Routes on which every server release either honors or rejects ?dry_run, and never ignores
-     * it. */
+    /* Routes that honor the ?dry_run that a verb has added. */
     static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
                                            "/v1/environments/", "/v1/regions/", "/v1/projects/",
                                            "/v1/promote",       "/v1/regions:", NULL };

@@ -82,11 +82,9 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
-    /* A member that runs an older release reports no cluster ID. Accept such a member if its
-     * response has a "leader:" line. */
     if (!id.len) {
         snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
-        return strstr(page, "\nleader: ") != NULL;
+        return false;
     }
     snprintf(why, TCP_WHY_MAX,
              "it belongs to another cluster than context %s did at its last login; after a "

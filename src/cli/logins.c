@@ -1,6 +1,6 @@
 /* Stores the tokens of `confman login`: in the context if one applies, and otherwise in the
  * sessions file. Each line of that file is a list of addresses, a space and a token. A login writes
- * two lines: one with --endpoint as it was typed, which earlier releases look for, and one with the
+ * two lines: one with --endpoint as it was typed, which may be a load balancer, and one with the
  * addresses of all members. */
 #include <string.h>
 #include "base/format.h"

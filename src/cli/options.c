@@ -133,12 +133,6 @@ int64_t option_number_or(const struct options *o, const char *name, int64_t othe
     return option_given(o, name) ? option_number(o, name) : otherwise;
 }
 
-int64_t option_nonzero_or(const struct options *o, const char *name, int64_t otherwise)
-{
-    int64_t number = option_number(o, name);
-    return number ? number : otherwise;
-}
-
 bool option_flag_if_declared(const struct options *o, const char *name)
 {
     return is_declared(o, name) && option_flag(o, name);

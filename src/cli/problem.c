@@ -3,6 +3,7 @@
 #include <string.h>
 #include "cli/changes.h"
 #include "cli/client.h"
+#include "cli/door.h"
 #include "cli/message.h"
 #include "cli/refusal.h"
 
@@ -89,6 +90,23 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
 }
 
+/* Explains why a server has not understood a request, if it is too old for this program. */
+static void report_old_server(const struct options *o)
+{
+    struct options anonymous = *o;
+    struct buf path;
+    anonymous.user = NULL;
+    anonymous.token = "";
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/version");
+    json_t *answer = door_try(&anonymous, "GET", &path, SPAN_NONE);
+    const char *version = jsonr_get_string(answer, "confman");
+    if (version[0] && strverscmp(version, "0.4") < 0)
+        cli_error(EXIT_DONE, "the server is older than release 0.4; upgrade it");
+    json_decref(answer);
+    buf_close(&path);
+}
+
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer)
 {
@@ -127,6 +145,8 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
         cli_print_error_list(errors, detail);
         print_next_step(o, json, code, detail);
     }
+    if (code && space_separated_list_contains("bad_request not_found", code))
+        report_old_server(o);
     if (http_status >= 500 && request_id[0])
         cli_error(EXIT_DONE, "request ID: %s", request_id);
     json_decref(json);

@@ -34,8 +34,7 @@ void cache_seal(struct span body, struct buf *out)
     buf_span(out, body);
 }
 
-/* Writes the configs that contain a secret, without their values. They have an array of their own,
- * because an older library would take the empty value for real. */
+/* Writes the configs that contain a secret, without their values. */
 static void put_withheld(const struct cached *c, struct buf *out)
 {
     size_t n = 0;

@@ -494,15 +494,14 @@ struct confman_copy_options {
     void (*on_change)(void *context, struct confman_copy *copy);
     void *context;
     /* Not 0: references in configs are resolved. A change of a config or secret that they refer
-     * to is then a change of the copy. With an older server, a change in another environment is
-     * seen only with the next change in this one, and so is a secret without follow_secrets. */
+     * to is then a change of the copy. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */
     int reports;
     /* Not 0: every new version of a secret that the configs refer to, or that `secrets` names, is
-     * a change of the copy, and sets confman_copy_stagger. Needs resolve. With a server that sends
-     * no such notifications, the copy is read again and counts as changed once a minute. */
+     * a change of the copy, and sets confman_copy_stagger. Needs resolve. While no server sends
+     * such notifications, the copy is read again and counts as changed once a minute. */
     int follow_secrets;
     /* Secrets that the program reads by itself, as "NAMESPACE/PATH", ended by NULL: at most 100,
      * of 3,000 bytes together. The deliveries show the program as behind after one of them has
@@ -549,8 +548,8 @@ CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t 
                                              const char *problem);
 /* Like confman_report, for a revision that the program cannot apply without a restart. `what` names
  * what needs the restart, such as the keys. The program is listed as needs_restart until its next
- * report, and rollouts wait for it. A server before 0.4 lists it as behind. The revision is not
- * written to the cache file. CONFMAN_MISUSE also if `what` is NULL. */
+ * report, and rollouts wait for it. The revision is not written to the cache file.
+ * CONFMAN_MISUSE also if `what` is NULL. */
 CONFMAN_API enum confman_code confman_report_restart(struct confman_copy *copy, int64_t revision,
                                                      const char *what);
 /* Announces that this process shuts down in an orderly way, so that rollouts do not count it as

@@ -325,10 +325,6 @@ struct confman {
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels;   /* X-Confman-Client */
-    bool tracks_secrets; /* the server of the stream accepts secrets and uses_secrets */
-    bool takes_restart;  /* the server of the stream accepts restart in an ack */
-    bool sends_views;    /* the server of the stream accepts resolve */
-    bool waves;          /* the server of the stream has rollouts */
     bool stream_stale;   /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;

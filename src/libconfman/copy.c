@@ -282,10 +282,10 @@ void copy_all_broken(struct confman *c)
 
 static bool is_notified_of_secrets(const struct confman_copy *copy)
 {
-    return copy->follows_secrets && copy->client->tracks_secrets && follow_level(copy);
+    return copy->follows_secrets && follow_level(copy);
 }
 
-/* Replaces the notifications, with an older server or if the subscription is denied. */
+/* Replaces the notifications while there is no subscription, as when it is denied. */
 static void poll_secrets(struct confman_copy *copy)
 {
     struct confman *c = copy->client;

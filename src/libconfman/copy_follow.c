@@ -74,13 +74,12 @@ static void encode_resumption(const struct confman_copy *copy, int kind, struct 
 {
     buf_text(b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
     jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), b);
-    if (copy->client->waves)
-        buf_text(b, ",\"fresh\":true");
-    if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
+    buf_text(b, ",\"fresh\":true");
+    if (kind == OF_CONFIGS && copy->resolves) {
         buf_text(b, ",\"reads\":");
         jdoc_write_text(span_text(copy->prefix), b);
     }
-    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
+    if (kind == OF_CONFIGS && copy->follows_secrets)
         buf_text(b, ",\"secrets\":true");
     buf_format(b, ",\"revision\":%lld", (long long)copy->seen[kind]);
 }
@@ -108,7 +107,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         resolved_view_append_fields(copy, &b);
     else
         encode_resumption(copy, kind, &b);
-    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
+    if (kind == OF_CONFIGS && copy->named_secrets) {
         buf_text(&b, ",\"uses_secrets\":");
         buf_text(&b, copy->named_secrets);
     }
@@ -257,8 +256,7 @@ void follow_report(struct confman_copy *copy)
         return;
     monitor_enter(c->monitor);
     bool restart = copy->failed && copy->needs_restart;
-    /* An older server refuses the field. Without any report, it lists the client as behind. */
-    bool due = copy->report_due && (!restart || c->takes_restart);
+    bool due = copy->report_due;
     int64_t failed = copy->failed, revision = failed ? failed : copy->runs;
     memcpy(problem, copy->problem, sizeof(problem));
     copy->report_due = false;
@@ -438,10 +436,6 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_reset(&c->stream);
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
-    c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
-    c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
-    c->sends_views = jdoc_get_bool(t->root, "resolve");
-    c->takes_restart = jdoc_get_bool(t->root, "restart");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;
@@ -459,13 +453,19 @@ static void record_stream_progress(struct confman *c, int64_t revision)
                 see(copy, kind, revision);
 }
 
-static bool take_line(struct confman *c, struct span line, struct arena *arena)
+/* Returns NULL, or why the stream cannot go on. */
+static const char *take_line(struct confman *c, struct span line, struct arena *arena)
 {
+    static const char malformed[] = "the stream of changes is malformed";
     struct told t;
     if (!span_starts(line, SPAN("data: ")))
-        return true; /* its name stands in it, too */
+        return NULL; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line);
+        return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line)
+                   ? NULL
+                   : malformed;
+    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "restart"))
+        return "the server is older than release 0.4; upgrade it";
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
@@ -478,8 +478,9 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
     if (t.kind == TOLD_PROGRESS && !t.has_id)
         record_stream_progress(c, t.revision);
     struct confman_copy *copy = t.has_id ? copy_of(c, t.id) : NULL;
-    return copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
-                : !t.has_id || service_on_stream_message(c, &t, arena);
+    bool sane = copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
+                     : !t.has_id || service_on_stream_message(c, &t, arena);
+    return sane ? NULL : malformed;
 }
 
 /* What is too much for one message is read by pages. */
@@ -494,11 +495,11 @@ static void on_data(struct confman *c, struct rpc *call)
 {
     struct arena arena;
     size_t from = 0;
-    bool sane = true;
+    const char *fault = NULL;
     if (call->http != 200)
         return; /* why stands in it, whole at the end */
     arena_open(&arena, &c->alloc);
-    while (sane) {
+    while (!fault) {
         const uint8_t *start = call->in.data + c->looked_at;
         const uint8_t *end = memchr(start, '\n', call->in.len - c->looked_at);
         if (!end)
@@ -510,13 +511,13 @@ static void on_data(struct confman *c, struct rpc *call)
             !resolved_view_on_oversized(c, line))
             skip(c);
         else
-            sane = take_line(c, line, &arena);
+            fault = take_line(c, line, &arena);
     }
     arena_close(&arena);
     buf_consume(&call->in, from);
     c->looked_at = call->in.len;
-    if (!sane && call->h2) {
-        error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes is malformed");
+    if (fault && call->h2) {
+        error_set(&call->error, CONFMAN_PROTOCOL, "%s", fault);
         h2_reset(call->h2, H2_CANCEL);
     }
 }

@@ -222,7 +222,7 @@ static void got_page(struct confman *c, struct rpc *call)
         return;
     }
     copy->no_store = copy->no_store || call->no_store;
-    /* An older server marks only the page, so any of its configs may contain the secret. */
+    /* If only the page is marked, any of its configs may contain the secret. */
     bool all_secret = call->no_store;
     for (size_t i = 0; i < page.n; i++)
         all_secret = all_secret && !page.items[i].secret;

@@ -2,17 +2,15 @@
  * which replaces references by their values. The copy is first loaded with a list request. After
  * that, the server pushes the resolved values as "views" (docs/configs/push.md).
  *
- * The server cannot push views if it runs an older release or is sealed, or if the configs are too
- * large. The client then subscribes to the whole environment, and reloads the copy after each
- * change. */
+ * The server cannot push views if it is sealed, or if the configs are too large. The client then
+ * subscribes to the whole environment, and reloads the copy after each change. */
 #include <stdio.h>
 #include "base/text.h"
 #include "libconfman/confman_int.h"
 
 bool resolved_view_is_usable_for_local_copy(const struct confman_copy *copy)
 {
-    return copy->resolves && copy->wants[OF_CONFIGS] && copy->client->sends_views &&
-           !copy->too_large && !copy->sealed_retry_ms;
+    return copy->resolves && copy->wants[OF_CONFIGS] && !copy->too_large && !copy->sealed_retry_ms;
 }
 
 void resolved_view_append_fields(const struct confman_copy *copy, struct buf *out)

@@ -97,9 +97,8 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     out->secret = jdoc_get(v, "secret") != NULL;
     out->staged = jdoc_get_bool(v, "staged");
     out->as_text = jdoc_get_bool(v, "as_text");
-    /* The second text is that of older servers. The other two causes pass as a seal does. */
+    /* The other two causes pass as a seal does. */
     out->sealed = ends_with(out->unresolved, err_native_text(ERR_SEALED)) ||
-                  ends_with(out->unresolved, err_text(ERR_SEALED)) ||
                   ends_with(out->unresolved, err_text(ERR_AUDIT_FAILING)) ||
                   ends_with(out->unresolved, err_text(ERR_ROTATION_PAUSED));
     if (text_of(v, "template_hash", &hash))

@@ -261,8 +261,7 @@ static void drop_unseen(struct confman_service *s)
     }
 }
 
-/* Reads how many instances in the client's zone are unavailable. Older servers do not send this
- * number (the field "out"), and it then counts as 0. */
+/* Reads how many instances in the client's zone are unavailable. */
 static void update_unavailable(struct confman_service *s, const struct jdoc *out)
 {
     const struct jdoc *home =

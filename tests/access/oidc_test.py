@@ -372,11 +372,10 @@ class PageTest(Shared):
         self.back(back + "&code=%zz", cookie, 400)
         # The verifier must be the one of this login, and the nonce too.
         state, nonce, verifier = cookie.split("=", 1)[1].split(".")
-        self.back(here, "confman_login=%s.%s.%s" % (state, nonce, other[-43:]), 401)
+        self.back(here, cookie.replace(verifier, other[-43:]), 401)
         there, cookie = self.begin()
         state, nonce, verifier = cookie.split("=", 1)[1].split(".")
-        self.back(curl(there).headers["location"], "confman_login=%s.%s.%s" % (
-            state, "wrong", verifier), 401)
+        self.back(curl(there).headers["location"], cookie.replace(nonce, "wrong"), 401)
         # A login's token is good as a bearer's; one of another audience is no login.
         self.issuer.claims = {"sub": "page", "azp": "someone-else"}
         there, cookie = self.begin()

@@ -96,8 +96,12 @@ class GlobalOptions(CommandTest):
         self.assertEqual(self.cli("config", "get", "k", "--environment", "b"), "v\n")
         self.cli("put", "--", "-x7Qa", "v")
         self.assertEqual(self.cli("get", "--print-value-only", "--", "-x7Qa"), "v\n")
-        self.assertIn("--short", self.attempt("version", "--short", status=0).stderr)
-        self.assertEqual(self.cli("version", "--short"), self.cli("version"))
+        self.assertIn("--short", self.attempt("version", "--short", status=2).stderr)
+        for words, option in (("lock l --ttl 0 -- true", "--ttl"), ("elect e me --ttl 0", "--ttl"),
+                              ("cluster up --base-port 0", "--base-port"),
+                              ("login --device --user a:b", "--device"),
+                              ("rollout status 1 --limit 1", "--limit")):
+            self.assertIn(option, self.attempt(*words.split(), status=2).stderr)
         self.assertIn("with commas", self.attempt(
             "service-account", "set", "a", "--roles", "r", "--roles", "s", status=2).stderr)
 

@@ -260,7 +260,7 @@ class Outcomes(unittest.TestCase):
         self.output("config set dated 1")
         self.assertIn("dated", self.output("timeline --around 1m --since 2020-01-01"))
         self.assertNotIn("dated", self.output("timeline --around 1m --until 2020-01-01"))
-        self.assertIn("no effect without --around", self.stderr("timeline --minutes 5", 0))
+        self.assertIn("no effect without --around", self.stderr("timeline --minutes 5", 2))
         self.stderr("timeline --since 2020-02-31", 1)
 
     def test_global_options_do_not_hide_members(self):

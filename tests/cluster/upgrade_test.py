@@ -1,6 +1,4 @@
-"""The tools for an upgrade: `confman doctor --upgrade` and contrib/rolling-upgrade."""
-import base64
-import json
+"""The script contrib/rolling-upgrade."""
 import os
 import re
 import subprocess
@@ -9,72 +7,9 @@ import unittest
 import pytest
 
 from lib.cluster import Cluster
-from lib.node import ROOT, Node, confman_bin, confman_only
-from lib.web import curl
+from lib.node import ROOT, confman_bin
 
 SCRIPT = os.path.join(ROOT, "contrib", "rolling-upgrade")
-
-
-@confman_only
-class UpgradeCheck(unittest.TestCase):
-    """`confman doctor --upgrade`, against servers that are held at the version of an older
-    release."""
-
-    def start(self, level=None):
-        self.node = self.enterContext(Node(args=["--hold-level", str(level)] if level else []))
-
-    def findings(self, *words, status=0):
-        report = json.loads(self.node.cli.expect(status, "doctor", "--upgrade", "--json",
-                                                 *words).stdout)
-        return {f["check"]: f for f in report["findings"]}
-
-    def test_names_only_what_the_cluster_has(self):
-        self.start(9)
-        self.assertEqual(set(self.findings()), {"servers", "scripts"})
-        self.node.cli.must("config", "set", "app/a", "1")
-        self.node.cli.must("quota", "set", "user", "ann", "--rate", "5")
-        self.node.cli.must("quota", "set", "prefix", "app/", "--max-keys", "5")
-        found = self.findings()
-        self.assertEqual(set(found), {"servers", "scripts", "applications", "run", "rate_limits"})
-        self.assertEqual(found["rate_limits"]["names"], ["ann"])
-
-    def test_data_that_must_change_is_a_warning(self):
-        self.start(9)
-        self.node.cli.must("user", "add", "confman-member:p")
-        said = self.node.cli.expect(1, "doctor", "--upgrade").stdout
-        self.assertIn("release 0.2", said)
-        self.assertRegex(said, "warning .*: confman-member\n")
-
-    def test_searches_beyond_the_first_page_and_bounds_the_names(self):
-        def put(key, value):
-            return {"request_put": {"key": base64.b64encode(key.encode()).decode(),
-                                    "value": base64.b64encode(value).decode()}}
-
-        self.start(9)
-        for batch in range(4):
-            value = b"${env:HOME}" if batch == 3 else b"$${env:HOME}"
-            puts = [put("confman/config/default/%d/%02d" % (batch, i), value) for i in range(100)]
-            self.assertEqual(curl(self.node.url + "/v3/kv/txn",
-                                  body=json.dumps({"success": puts}).encode()).status, 200)
-        found = self.findings()["env_references"]
-        self.assertEqual(found["names"], ["default/3/%02d" % i for i in range(10)])
-        self.assertTrue(found["more_names"])
-
-    def test_a_newer_cluster_gets_fewer_steps(self):
-        for level, checks in ((31, {"applications"}), (None, set())):
-            self.start(level)
-            self.node.cli.must("config", "set", "app/a", "1")
-            self.assertEqual(set(self.findings()), checks)
-
-    def test_needs_root(self):
-        self.start(9)
-        for words in ("user add root:p", "user grant-role root root", "user add ann:p",
-                      "auth enable"):
-            self.node.cli.must(*words.split())
-        self.assertIn("root",
-                      self.node.cli.expect(1, "doctor", "--upgrade", "--user", "ann:p").stderr)
-        self.assertEqual(self.node.cli.expect(1, "doctor", "--upgrade").stdout, "")
-        self.assertIn("users", self.findings("--user", "root:p"))
 
 
 @pytest.mark.cluster

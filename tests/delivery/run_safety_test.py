@@ -516,7 +516,7 @@ class RunWarningsTest(DiscoveryTest):
                                   "--service", "web", "--port", str(self.node.port))
         self.assertIn("permission", next(line for line in errors if "is not registered" in line))
 
-    def test_options_that_need_a_service_are_reported(self):
+    def test_options_that_need_a_service_are_refused(self):
         for option in "--tags", "--ns", "--drain":
-            self.assertIn(option + " has no effect without --service",
-                          self.run_command(option, "1").readline())
+            done = self.node.cli.expect(2, "run", "--prefix", "", option, "1", "--", "true")
+            self.assertIn(option + " has no effect without --service", done.stderr)

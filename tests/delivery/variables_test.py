@@ -48,13 +48,15 @@ def test_every_command_reads_the_token_file(node: Node, shop: Team, tmp_path: pa
     path = tmp_path / "token"
     cli = node.cli.using(env=dict(CONFMAN_TOKEN_FILE=str(path)))
     assert str(path) in cli.expect(2, "config", "list").stderr
-    for encoding in "ascii", "utf-8-sig", "utf-16":
+    for encoding in "ascii", "utf-8-sig":
         path.write_text(shop.tokens["prod"] + "\r\n", encoding=encoding)
         assert cli.must("config", "get", "limit") == "7\n"
     assert cli.must("run", "--", "printenv", "LIMIT") == "7\n"
     assert cli.must("run", "--", "printenv", "LIMIT", token=shop.tokens["dev"]) == "1\n"
     for other in dict(CONFMAN_TOKEN="a"), dict(CONFMAN_USER="root:pw"):
         assert "conflict" in cli.expect(2, "config", "list", env=other).stderr
+    path.write_text(shop.tokens["prod"], encoding="utf-16")
+    assert "is not UTF-8" in cli.expect(2, "config", "list").stderr
     for text in "\n", "two\nlines":
         path.write_text(text, encoding="ascii")
         cli.expect(2, "config", "list")

@@ -521,13 +521,3 @@ def test_an_inherited_flag_needs_read_in_its_environment():
         node.cli.must(
             *"role grant-permission ops read confman/flag/default/f --user root:pw".split())
         assert switch(node, "switch_off", "f", "?environment=prod", user="ann:pw").status == 200
-
-
-@pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
-def test_an_older_cluster_version_disables_the_flag_with_a_warning():
-    with Node(args=["--hold-level", "31"]) as node:
-        node.rest.ask("PUT", "flags/f", {"percentage": 100})
-        assert "release 0.4" in node.cli.expect(0, "flag", "disable", "f").stderr
-        assert stored(node, "f") == {"percentage": 100, "state": "DISABLED"}
-        node.cli.must("flag", "enable", "f")
-        assert served(node, "f") is True

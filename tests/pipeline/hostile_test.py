@@ -132,11 +132,21 @@ class Http2Test(Hostile):
         whole = (PREFACE + frame(SETTINGS, 0, 0) +
                  frame(HEADERS, END_HEADERS, 1, call_headers()) +
                  frame(DATA, END_STREAM, 1, grpc_message(b"\x0a\x01k")))
-        for cut in range(0, len(whole), 3):
-            s = self.connect()
-            s.sendall(whole[:cut])
-            s.shutdown(socket.SHUT_WR)
-            s.close()
+        for cut in range(len(whole)):
+            with self.connect() as s:
+                s.sendall(whole[:cut])
+                s.shutdown(socket.SHUT_WR)
+                answer, closed = self.drain(s)
+            self.assertTrue(closed, cut)
+            self.assertEqual([f for f in self.frames(answer) if f[0] in (HEADERS, DATA)], [], cut)
+            self.assertNotIn(b"HTTP/1", answer, cut)
+        s = self.connect()      # Without the cut, the same bytes are answered.
+        s.sendall(whole)
+        answer = b""
+        while not any(kind == DATA for kind, *_ in self.frames(answer)):
+            piece = s.recv(65536)
+            self.assertTrue(piece, self.frames(answer))
+            answer += piece
 
     def test_garbage(self):
         r = random.Random(7)

@@ -145,23 +145,22 @@ class UnitsTest(unittest.TestCase):
         r = self.until("going", lambda r: r["clients"]["running"] == 1)
         self.assertEqual((r["restarts"], r["unstable"]), (0, []))
 
-    def test_one_of_twelve_clients_of_0_2_may_stop_without_a_word(self):
+    def test_one_of_twelve_clients_without_a_boot_id_may_stop_without_a_word(self):
         programs = [self.program("shop; host=h%d" % i) for i in range(12)]
         self.start(bake_s=2, away_s=0, waves=[{}])
         self.until("going", lambda r: r["clients"]["running"] == 12)
         programs[0].close()
         self.until("done")
 
-    def test_a_subscriber_of_0_2_that_never_acknowledges_is_not_awaited(self):
+    def test_a_subscriber_that_says_what_it_runs_is_awaited(self):
         link = http.client.HTTPConnection(self.node.endpoint)
         self.addCleanup(link.close)
         link.request("GET", "/v1/subscribe?prefix=app/&runs=0&environment=" + self.env,
                      headers={"X-Confman-Client": "viewer; instance=i"})
         self.addCleanup(link.getresponse().close)
         self.deliveries("silent")
-        self.program("shop; host=h")
-        self.start()
-        self.until("done")
+        self.start(waves=[{}])
+        self.until("going", lambda r: (r["clients"]["units"], r["clients"]["running"]) == (1, 0))
 
     @pytest.mark.check
     def test_the_library_says_goodbye(self):

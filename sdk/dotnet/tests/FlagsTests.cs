@@ -89,11 +89,21 @@ internal static class FlagsTests
         Equal(flags.Evaluate("f").ErrorCode, "GENERAL");
     }
 
-    public static async Task ResultsOfAnOldServerSurviveARestart()
+    public static async Task ServerThatIsTooOldIsReported()
+    {
+        using var server = new ScriptedServer();
+        server.Script = _ => (400, new { code = "bad_request", detail = "topic must be drafts" });
+        await using var client = server.Connect(
+            options => options.Timeout = TimeSpan.FromMilliseconds(500));
+        Equal((await client.GetFlagsAsync()).Evaluate("f").ErrorCode, "PROVIDER_NOT_READY");
+        await Until(() => server.Errors.Any(error => error.Contains("older than release 0.4")));
+    }
+
+    public static async Task ResultsAfterADeniedSubscriptionSurviveARestart()
     {
         using var server = new ScriptedServer();
         server.Script = path => path == Ofrep ? (200, new { value = true })
-            : (400, new { code = "bad_request", detail = "topic must be drafts" });
+            : (403, new { code = "permission_denied" });
         void UseCache(ConfmanOptions options) => options.CacheFile = server.PathOf("cache");
         var context = new Dictionary<string, object?> { ["targetingKey"] = "ann@home", ["a"] = 1 };
         await using (var client = server.Connect(UseCache))

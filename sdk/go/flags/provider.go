@@ -87,7 +87,7 @@ func (p *InProcessProvider) ObjectEvaluation(ctx context.Context, name string, f
 
 func resolve[T any](ctx context.Context, p *InProcessProvider, name string, fallback T,
 	user openfeature.FlattenedContext) openfeature.GenericResolutionDetail[T] {
-	// Programs for release 0.3 write the % of a name as %25, which the OFREP provider needs.
+	// Programs that have used the OFREP provider write the % of a name as %25.
 	name = strings.ReplaceAll(name, "%25", "%")
 	value, result := confman.FlagValue(ctx, p.flags(), name, fallback, user)
 	return openfeature.GenericResolutionDetail[T]{Value: value,

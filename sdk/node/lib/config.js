@@ -145,8 +145,6 @@ class Config extends EventEmitter {
 
   /** @param {number} revision @param {{error?: string, restart?: string}} verdict */
   async #acknowledge(revision, verdict) {
-    // An older server gets no acknowledgement, so that its rollouts wait too.
-    if (verdict.restart && !this.#stream.knowsRestart) return;
     await this.#stream.post({ type: "ack", revision, ...verdict }).catch((failure) => {
       throw new Error(`cannot acknowledge revision ${revision}: ${messageOf(failure)}`);
     });

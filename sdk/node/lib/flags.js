@@ -278,7 +278,7 @@ class Flags extends EventEmitter {
 
   /**
    * Handles a member that answers, but sends no flags.
-   * @param {unknown} error @param {boolean} isLasting whether it is too old, or denies access
+   * @param {unknown} error @param {boolean} isLasting whether it refuses the subscription
    */
   async #onRefusal(error, isLasting) {
     this.#cause = messageOf(error);
@@ -360,9 +360,8 @@ class Flags extends EventEmitter {
         const counts = all.splice(0, NAMES_PER_REPORT_MAX);
         const body = JSON.stringify({ counts: Object.fromEntries(counts) });
         const request = { method: "POST", path, body, once: true, identity: cluster.identity() };
-        await cluster.failover(request, cluster.settings.timeoutMs).then(decode).catch((error) => {
-          // An older server has no such route.
-          if (statusOf(error) !== 404) for (const [name, count] of counts) this.#count(name, count);
+        await cluster.failover(request, cluster.settings.timeoutMs).then(decode).catch(() => {
+          for (const [name, count] of counts) this.#count(name, count);
         });
       }
     }));

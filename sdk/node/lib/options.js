@@ -48,11 +48,9 @@ function parseBoolean(name, env) {
 
 /** @param {string} path */
 function readToken(path) {
-  const bytes = Buffer.from(readText(path, "token file", "latin1"), "latin1");
-  // Windows PowerShell writes UTF-16.
-  if (bytes[0] === 0xfe && bytes[1] === 0xff && bytes.length % 2 === 0) bytes.swap16();
-  const encoding = bytes[0] === 0xff && bytes[1] === 0xfe ? "utf16le" : "utf8";
-  return checkToken(bytes.toString(encoding), `the token file ${path}`);
+  const [text, what] = [readText(path, "token file"), `the token file ${path}`];
+  if (text.includes("\uFFFD")) throw invalid(`${what} is not UTF-8; save it as UTF-8`);
+  return checkToken(text, what);
 }
 
 /** Returns the first token, and the function that renews it if there is one.

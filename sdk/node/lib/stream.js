@@ -21,7 +21,7 @@ const { parseJson } = require("./values");
  * @property {() => import("./values").Item[]} [items] the configs that an error may quote
  */
 
-const TOO_OLD = "the server is too old for resolved subscriptions; upgrade it";
+const TOO_OLD = "the server is older than release 0.4; upgrade it";
 const RENEWED = new Error("the token was renewed");
 const REFUSED_RETRY_MS = 5000;
 
@@ -70,8 +70,6 @@ class Stream {
     this.connection = new AbortController();
     /** @type {{endpoint: Endpoint, path: string} | undefined} Where messages are posted. */
     this.mailbox = undefined;
-    /** Whether the member accepts the field `restart` in an acknowledgement. */
-    this.knowsRestart = false;
     /** @type {Promise<void> | undefined} */
     this.closing = undefined;
     this.outage = newOutage();
@@ -180,33 +178,26 @@ class Stream {
     const { refused } = this.subscriber;
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
-    const tooOld = messageOf(error) === TOO_OLD;
     // A member without a leader may be the only one that answers.
-    if (codeOf(error) !== "no_leader" && !(refused && (tooOld || denied))) cluster.avoid(endpoint);
+    if (codeOf(error) !== "no_leader" && !(refused && denied)) cluster.avoid(endpoint);
     if (denied && inStream && (cluster.settings.user || cluster.tokens || refused) &&
       !outage.retried) {
       outage.retried = true;
       return backoff(1); // the credentials may have changed, which Cluster.send handles
     }
-    // During a rolling upgrade, another member may send flags. If none does, return to this one.
-    if (refused && tooOld && ++outage.failures < cluster.endpoints.length) {
-      outage.rounds = 2;
-      return 0;
-    }
-    if (refused && (denied || tooOld || statusOf(error) === 400)) {
+    if (refused && (denied || statusOf(error) === 400)) {
       await refused(error, true);
       this.settle();
-      Object.assign(outage, { failures: 0, rounds: 1, causes: new Map() });
+      Object.assign(outage, { failures: 0, causes: new Map() });
       const verb = denied ? "denied access to" : "refused";
       const context = `${endpoint.name} ${verb} ${this.subscriber.subject()}`;
-      if (tooOld) outage.reported = "";
-      else this.reportOnce(messageOf(error), wrap(context, error));
+      this.reportOnce(messageOf(error), wrap(context, error));
       return REFUSED_RETRY_MS;
     }
     if (inStream) await refused?.(error, false);
     outage.causes.set(endpoint.name, `${endpoint.name}: ${messageOf(error)}`);
     const wait = retryAfterOf(error) + backoff(++outage.failures);
-    const attempts = outage.rounds * cluster.endpoints.length;
+    const attempts = cluster.endpoints.length;
     const causes = [...outage.causes.values()].join("; ");
     const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
     if (denied) {
@@ -297,9 +288,7 @@ class Stream {
   async receive(endpoint, message, limits) {
     const { subscriber } = this;
     if (message.type === "welcome") {
-      if (subscriber.kind === "view" && !message.resolve) throw new Error(TOO_OLD);
-      if (subscriber.kind === "flags" && !message.flags) throw new Error(TOO_OLD);
-      this.knowsRestart = Boolean(message.restart);
+      if (!message.restart) throw new Error(TOO_OLD);
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
       this.move(); // the token may have changed since the request was sent
@@ -328,7 +317,7 @@ class Stream {
 
 /** The state of the failures since the last message that was handled. */
 function newOutage() {
-  return { failures: 0, rounds: 1, causes: new Map(), reported: "", retried: false };
+  return { failures: 0, causes: new Map(), reported: "", retried: false };
 }
 
 module.exports = { Stream, EventParser };

@@ -28,14 +28,15 @@ test("a failing source keeps a token only while it is valid", async () => {
 
 test("token files are read as editors save them, and conflicts are refused", (t) => {
   const tokenFile = `${folder(t)}/token`;
-  const utf16 = () => Buffer.from("\uFEFFabc\r\n", "utf16le");
-  for (const content of ["abc", "\uFEFF abc\r\n", utf16(), utf16().swap16()]) {
+  for (const content of ["abc", "\uFEFF abc\r\n"]) {
     fs.writeFileSync(tokenFile, content);
     assert.equal(resolveOptions({ tokenFile }, { CONFMAN_TOKEN: "x" }).token, "abc");
   }
   const conflicts = [[{ tokenFile, token: "x" }, {}], [{ token: () => "x", user: "a:b" }, {}],
     [{}, { CONFMAN_TOKEN_FILE: tokenFile, CONFMAN_USER: "a:b" }]];
   for (const given of conflicts) assert.throws(() => resolveOptions(...given), /conflict/);
+  fs.writeFileSync(tokenFile, "\uFEFFabc", "utf16le");
+  assert.throws(() => resolveOptions({ tokenFile }, {}), /token file .* is not UTF-8/);
   fs.writeFileSync(tokenFile, "\n");
   assert.throws(() => resolveOptions({ tokenFile }, {}), /token file .* must give a token/);
 });

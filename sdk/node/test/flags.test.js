@@ -1,4 +1,4 @@
-// Tests of flags against scripted servers, old and current.
+// Tests of flags against scripted servers.
 "use strict";
 const assert = require("node:assert/strict");
 const { execFile } = require("node:child_process");
@@ -18,7 +18,7 @@ const fixed = (name, value) => ({ name, results: [{ value, reason: "STATIC" }], 
 const remote = (name, digest) => ({ name, results: [], rule: ["remote", digest] });
 const update = (flags, more) =>
   ({ type: "flags", environment: "prod", full: true, flags, ...more });
-const OLD = [400, { code: "bad_request", detail: "topic must be drafts, deliveries or services" }];
+const DENIED = [403, { detail: "no" }];
 
 /** Starts a server that answers `ofrep`, and sends `flags` unless it has a `refusal`. */
 async function flagServer(t, { flags = [], refusal, options }) {
@@ -31,7 +31,7 @@ async function flagServer(t, { flags = [], refusal, options }) {
       reply(request.url.startsWith("/ofrep/") ? server.ofrep : [200, {}]);
     });
   };
-  const server = await scripted(t, update(flags), { welcome: { flags: true }, intercept, options });
+  const server = await scripted(t, update(flags), { intercept, options });
   return Object.assign(server, { posts: [], ofrep: [200, { value: true, reason: "SPLIT" }] });
 }
 
@@ -100,9 +100,10 @@ test("enabled gives the default, then the kept result, until the flag changes", 
   assert.equal((await flags.evaluate("r", context)).errorCode, "INVALID_CONTEXT");
 });
 
-test("the results of an old server are kept, also over a restart", async (t) => {
+test("the results after a denied subscription are kept, also over a restart", async (t) => {
   const [cacheFile, context] = [`${folder(t)}/cache`, { email: "ann@example.com" }];
-  const server = await flagServer(t, { refusal: OLD, options: { cacheFile } });
+  const server = await flagServer(t, { refusal: DENIED, options: { cacheFile } });
+  server.client.on("error", () => {});
   const flags = await server.client.flags();
   const sourceOf = async (each) => (await each.evaluate("a%41?b#c", context)).source;
   assert.equal(await sourceOf(flags), "server");
@@ -118,7 +119,8 @@ test("the results of an old server are kept, also over a restart", async (t) => 
 
 test("an error result is kept without the server's message", async (t) => {
   const cacheFile = `${folder(t)}/cache`;
-  const server = await flagServer(t, { refusal: OLD, options: { cacheFile } });
+  const server = await flagServer(t, { refusal: DENIED, options: { cacheFile } });
+  server.client.on("error", () => {});
   server.ofrep = [400, { errorCode: "INVALID_CONTEXT", errorDetails: "ann@ is not valid" }];
   assert.match((await (await server.client.flags()).evaluate("a")).errorMessage, /ann@/);
   await server.client.close();
@@ -143,16 +145,13 @@ test("a stalled member delays only one evaluation", async (t) => {
   while (await source() !== "server") await setImmediate();
 });
 
-test("an old member evaluates flags only if no other member sends them", async (t) => {
-  const old = await flagServer(t, { refusal: OLD });
+test("a member that is too old is passed over", async (t) => {
+  const old = await flagServer(t, { refusal: [400, { detail: "topic must be drafts" }] });
   const current = await flagServer(t, { flags: [fixed("a", true)] });
-  const others = [[current.endpoint, "local"], [`unix:${folder(t)}/none`, "server"]];
-  for (const [other, source] of others) {
-    for (const endpoints of [[old.endpoint, other], [other, old.endpoint]]) {
-      const client = createClient({ endpoints, timeoutMs: 60000 });
-      assert.equal((await (await client.flags()).evaluate("a")).source, source);
-      await client.close();
-    }
+  for (const endpoints of [[old.endpoint, current.endpoint], [current.endpoint, old.endpoint]]) {
+    const client = createClient({ endpoints, timeoutMs: 60000 });
+    assert.equal((await (await client.flags()).evaluate("a")).source, "local");
+    await client.close();
   }
 });
 
@@ -167,7 +166,7 @@ test("the least recently used result leaves first", () => {
 });
 
 test("a denied subscription asks for each flag, and reports each denial once", async (t) => {
-  const server = await flagServer(t, { refusal: [403, { detail: "no" }] });
+  const server = await flagServer(t, { refusal: DENIED });
   const errors = on(server.client, "error");
   const flags = await setupFlags(server.client);
   for (const status of [403, 403, 200, 401]) {

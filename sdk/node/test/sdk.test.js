@@ -8,7 +8,7 @@ const http = require("node:http");
 const { test } = require("node:test");
 const { inspect } = require("node:util");
 const { z } = require("zod");
-const { RestartNeeded, createClient } = require("..");
+const { createClient } = require("..");
 const { readCache, writeCache } = require("../lib/cache");
 const { Cluster, backoff } = require("../lib/cluster");
 const { resolveOptions } = require("../lib/options");
@@ -294,15 +294,11 @@ test("only reads are repeated after an unknown outcome", async (t) => {
   }
 });
 
-test("an older server gets no acknowledgement if a restart is needed", async (t) => {
-  const script = await scripted(t, view(1, { "app/n": 1 }));
+test("a server that is too old is reported", async (t) => {
+  const welcome = {};
+  const script = await scripted(t, view(1, { "app/n": 1 }), { welcome });
   const config = await script.client.load("app/");
-  config.on("change", () => {
-    throw new RestartNeeded();
-  });
-  await script.nextPost();
-  script.send(view(2, { "app/n": 2 }));
-  assert.equal((await once(config, "error"))[0].code, "restart_needed");
-  script.send(view(3, { "app/n": 1 }));
-  assert.deepEqual(await script.nextPost(), { type: "ack", revision: 3 });
+  welcome.restart = false;
+  script.subscriptions[0].destroy();
+  assert.match((await once(config, "error"))[0].message, /older than release 0\.4/);
 });

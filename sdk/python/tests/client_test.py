@@ -111,14 +111,12 @@ class ConfigTest(Case):
                                     on_error=self.errors.put)
         self.assertEqual((config.value, config.revision), (1, 0))
 
-    def test_older_server_gets_no_acknowledgement_if_a_restart_is_needed(self):
-        def on_change(value):
-            if value["n"] == 2:
-                raise confman.RestartNeeded
-        self.serve([WELCOME, view(1, n=1), view(2, n=2), view(3, n=1)])
-        self.client.config("app/", dict, on_change=on_change, on_error=self.errors.put)
-        self.assertEqual(self.posts(2), [{"type": "ack", "revision": r} for r in (1, 3)])
-        self.assertIsInstance(self.errors.get_nowait(), confman.RestartNeeded)
+    def test_server_that_is_too_old_is_reported(self):
+        self.serve([WELCOME, view(1, n=1), {"type": "goodbye"}],
+                   [{**WELCOME, "restart": False}, view(2, n=2)])
+        config = self.client.config("app/", dict, on_error=self.errors.put)
+        self.assertIn("is older than release 0.4", str(self.errors.get(timeout=SECONDS)))
+        self.assertEqual(config.value, {"n": 1})
 
     def test_coroutines_that_nobody_would_await_are_refused(self):
         async def function(value):

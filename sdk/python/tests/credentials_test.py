@@ -69,11 +69,14 @@ class TokenTest(Case):
 
     def test_token_file_as_editors_save_it(self):
         path = self.folder() / "token"
-        for encoding in "utf-8", "utf-8-sig", "utf-16":
+        for encoding in "utf-8", "utf-8-sig":
             path.write_text("cmk_shop--prod_1_x\r\n", encoding)
             client = confman.Client(token_file=path)
             self.assertEqual((client._transport.credentials.authorization(), client.environment),
                              ("Bearer cmk_shop--prod_1_x", "key:shop--prod"))
+        path.write_text("cmk_shop--prod_1_x", "utf-16")
+        with self.assertRaisesRegex(confman.AuthError, "token file .* is not UTF-8"):
+            confman.Client(token_file=path)._transport.credentials.authorization()
 
     def test_conflicting_credentials(self):
         os.environ.update(CONFMAN_TOKEN="a", CONFMAN_TOKEN_FILE="b")

@@ -1,4 +1,4 @@
-"""Flags against a scripted server: old servers, outages, the cache file, types and hooks."""
+"""Flags against a scripted server: denials, outages, the cache file, types and hooks."""
 import asyncio
 import datetime
 import json
@@ -18,7 +18,6 @@ from openfeature.event import ProviderEvent
 from scripted import SECONDS, WELCOME, Case, flag, flags
 
 REMOTE = flag("remote", rule=["remote"])
-OLD = {**WELCOME, "flags": False}
 
 
 class FlagsTest(Case):
@@ -79,7 +78,7 @@ class FlagsTest(Case):
 
     def test_counts_are_kept_until_a_server_takes_them(self):
         loaded = self.load(flag("a", True), flag("b", True, rule=["if", ["variant", "a"], 0, 0]))
-        for self.server.post_status, name in (503, "a"), (200, "b"), (404, "a"):
+        for self.server.post_status, name in (503, "a"), (200, "b"), (200, "a"):
             loaded.enabled(name)
             loaded._subscription.usage.report()
         loaded.enabled("b")
@@ -87,11 +86,10 @@ class FlagsTest(Case):
         self.assertEqual([post["counts"] for post in self.posts(4)],
                          [{"a": 1}, {"a": 2, "b": 1}, {"a": 1}, {"a": 1, "b": 1}])
 
-    def test_old_server_evaluates_and_its_results_survive_a_restart(self):
+    def test_results_after_a_denied_subscription_survive_a_restart(self):
         path, paths = self.cache(), []
-        self.server.refusal = b'{"detail": "topic must be drafts, deliveries or services"}'
         self.server.on_post = lambda handler: paths.append(handler.path)
-        self.serve(400)
+        self.serve(403)
         when = datetime.datetime(2030, 1, 2, tzinfo=datetime.UTC)
         result = self.client.flags(on_error=self.errors.put).evaluate(
             "a%41?b#c", {"email": "ann@example.com", "at": when})
@@ -121,8 +119,17 @@ class FlagsTest(Case):
         changes.get(timeout=SECONDS)
         self.assertEqual(loaded.evaluate("remote", {"n": 1}).error_code, "GENERAL")
 
+    def test_server_that_is_too_old_is_reported(self):
+        self.server.refusal = b'{"detail": "topic must be drafts, deliveries or services"}'
+        self.serve(401)
+        loaded = self.client.flags(on_error=self.errors.put)
+        self.serve(400)
+        while "is older than release 0.4" not in str(self.errors.get(timeout=SECONDS)):
+            pass
+        self.assertEqual(loaded.evaluate("a").error_code, "PROVIDER_NOT_READY")
+
     def test_error_result_is_kept(self):
-        self.serve([OLD])
+        self.serve(403)
         loaded = self.client.flags(on_error=self.errors.put)
         self.server.post_body = b'{"errorCode": "FLAG_NOT_FOUND"}'
         for self.server.post_status, source in (404, "server"), (503, "cache"):
@@ -234,7 +241,7 @@ class FlagsTest(Case):
         self.assertEqual((asyncio.run(main()), waits), (True, [True]))
 
     def test_requests_skip_an_endpoint_that_is_down(self):
-        self.serve([OLD])
+        self.serve(403)
         with mock.patch("random.sample", lambda given, count: given):
             client = self.enterContext(confman.Client([self.unreachable(), self.endpoint]))
         self.assertTrue(client.flags().enabled("a"))

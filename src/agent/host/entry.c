@@ -129,15 +129,7 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* When a service is renamed, members of earlier releases drop its checks and its maintenance
-     * mode. So queue both to be sent again. If a definition file caused the rename, the maintenance
-     * mode is not queued here, because the next sync with the catalog resends it. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
-    for (size_t i = 0; renamed && i < a->entries.n; i++)
-        if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&
-            !(from_file && a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE))
-            a->entries.items[i]->unsent = true;
-    a->sync.renamed = a->sync.renamed || (renamed && from_file);
     if (old && from_file && (renamed || old->former_token.len))
         e->former_token =
             arena_copy(&e->arena, old->former_token.len ? old->former_token : old->is.token);

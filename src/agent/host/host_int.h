@@ -496,9 +496,6 @@ struct agent_sync {
     /* True after the cluster was restored from a backup, until the agent has corrected the outdated
      * maintenance modes that the backup may contain. */
     bool restored;
-    /* True if a definition file has changed a service's name since the agent last began to compare
-     * its registrations with the catalog. */
-    bool renamed;
     /* Until this time, a request that gets 429 fails at once instead of being retried after a
      * pause. */
     int64_t unpaced_until_ms;

@@ -264,20 +264,13 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* The catalog may still show a renamed service under its old name. Whether to send the
-     * service's maintenance mode again depends on who renamed it:
-     * - If a definition file did, the agent is about to send the rename. Send the maintenance mode
-     *   again, because members of earlier releases drop it on a rename.
-     * - If an API client did, the cluster has already accepted the rename, so the catalog data that
-     *   we received is stale. Do not send the maintenance mode, because it may have ended since. */
-    bool resend = renamed && (service->from_file || (mark && mark->unsent));
     bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
         mark = agent_registration_put(a, &d, false);
     }
     mark->unlisted = false;
-    mark->unsent = resend;
+    mark->unsent = false;
     mark->is.provisional = provisional;
 }
 
@@ -339,9 +332,8 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
         load_history(a);
     bool restored = agent_detect_restore(a, r);
     /* Clear `unconfirmed` if the responding member has a quorum. A member reports a revision only
-     * after it has obtained a read index, so a nonzero revision proves a quorum. Members of earlier
-     * releases report neither a cluster ID nor a revision. For them, use `lacks_quorum` instead. */
-    if (now.revision || (!now.cluster_id && !a->sync.lacks_quorum))
+     * after it has obtained a read index, so a nonzero revision proves a quorum. */
+    if (now.revision)
         a->sync.unconfirmed = false;
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;

@@ -260,7 +260,6 @@ static void begin_comparison(void *context)
         agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
         return;
     }
-    a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
     agent_schedule_catalog_sync(a);
 }
@@ -450,7 +449,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     struct agent_sync *s = &a->sync;
     if (s->step != STEP_ADDRESS && s->step != STEP_MAINTENANCE &&
         !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
-        return "the server is not a confman member of cluster version 14 or later";
+        return "the server is not a confman member, or is older than release 0.4";
     if (s->step == STEP_ALIVE) {
         AGENT_LOG("node \"%.*s\" is registered at %s%s", SPAN_ARG(a->node), a->address,
                   s->record_unsent ? "; its address and metadata are updated once there is a quorum"
@@ -906,7 +905,7 @@ static void proceed(void *context)
         agent_leave(a);
         return;
     }
-    bool sends = a->joined && !s->paused && !s->renamed && s->step == STEP_NONE;
+    bool sends = a->joined && !s->paused && s->step == STEP_NONE;
     struct agent_registration *e = sends ? next_entry(a) : NULL;
     bool delays_readiness = e && (e->is.kind == CONSUL_IS_SERVICE || rank_of(e) == RANK_NODE);
     if (take_clients_turn(s, e) && a->writes)

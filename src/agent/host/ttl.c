@@ -2,7 +2,7 @@
  *
  * The file has a line "DEADLINE STATUS ID" for each check, with the deadline in Unix milliseconds.
  * Releases up to 0.3 saved only the failing checks, without deadlines, and named the file after
- * them. They search it for "STATUS ID", so each release can read the other's file.
+ * them.
  *
  * After those lines, each note has a line "note ID=NOTE", with both parts percent-encoded. */
 #include <errno.h>

@@ -98,7 +98,7 @@ static enum err save_encrypted(const struct last_good_cache *cache, const struct
     buf_room(&plain, 7 * sizeof(uint64_t) + r->variables.len + r->inputs.len + r->files.len);
     buf_u64(&plain, (uint64_t)r->revision);
     buf_u64(&plain, r->configs_hash);
-    buf_u64(&plain, 0); /* Release 0.3 expects a number here. */
+    buf_u64(&plain, 0); /* unused */
     buf_u64(&plain, r->n_variables);
     buf_u64(&plain, r->variables.len);
     buf_span(&plain, buf_all(&r->variables));

@@ -48,12 +48,11 @@ int service_registration_validate_options(const struct options *o)
     struct health_check look = { .fd = -1 };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
     static const char *const need_service[] = { "ns", "tags", "drain" };
-    /* Using these options without --service causes only a warning, because earlier releases accept
-     * it. */
     for (size_t i = 0; i < sizeof(need_service) / sizeof(need_service[0]); i++)
         if (!option_text(o, "service") && option_given(o, need_service[i]) &&
             (strcmp(need_service[i], "ns") != 0 || !option_list(o, "template")->n))
-            cli_error(EXIT_DONE, "run: --%s has no effect without --service", need_service[i]);
+            return cli_error(EXIT_USAGE, "run: --%s has no effect without --service",
+                             need_service[i]);
     if (!option_text(o, "service") && !option_number(o, "port") && !option_text(o, "host") &&
         !option_text(o, "check"))
         return EXIT_DONE;

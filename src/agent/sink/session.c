@@ -398,10 +398,9 @@ int sink_session_publish_status_to_cluster(struct sink_session *s)
 
 /* ---- reading pages of the change feed ---- */
 
-/* Prints an error response of the change feed, and returns the exit status for it. In two cases it
- * prints nothing and returns SESSION_COMPACTED. One is HTTP 410. The other is HTTP 400 to a request
- * for deleted names (`deletions`), which older servers do not support. */
-static int page_error_status(struct span answer, bool deletions)
+/* Prints an error response of the change feed, and returns the exit status for it. For HTTP 410 it
+ * prints nothing and returns SESSION_COMPACTED. */
+static int page_error_status(struct span answer)
 {
     char why[JSONR_WHY_MAX];
     const char *detail = "the response is malformed";
@@ -412,10 +411,9 @@ static int page_error_status(struct span answer, bool deletions)
     const char *advice = http != 403 ? ""
                                      : "; a sink needs the verb read in all of its environments: "
                                        "grant that, or narrow the setting environments";
-    int status = http == 410 || (deletions && http == 400)
-                     ? SESSION_COMPACTED
-                     : cli_error(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
-                                 "reading changes: %s%s", detail, advice);
+    int status = http == 410 ? SESSION_COMPACTED
+                             : cli_error(http < 429 ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                                         "reading changes: %s%s", detail, advice);
     json_decref(problem);
     return status;
 }
@@ -447,7 +445,7 @@ static int read_page(struct sink_session *s, const struct feed_cursor *cursor,
     int status = get_with_retries(s, (const char *)path.data, &answer);
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
-        status = page_error_status(answer, deletions);
+        status = page_error_status(answer);
     if (status == EXIT_DONE && !feed_decode_page(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)

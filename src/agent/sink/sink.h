@@ -208,7 +208,7 @@ int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor
                                 struct feed_page *out);
 /* Reads one page of the names of configs and flags that were deleted after `cursor`. This works
  * even if the cursor's revision is compacted. Returns SESSION_COMPACTED if the deletions are
- * unknown: the cursor is not from this cluster's history, or the server is too old to list them. */
+ * unknown: the cursor is not from this cluster's history. */
 int sink_read_keys_deleted_since_cursor(struct sink_session *s, const struct feed_cursor *cursor,
                                         struct span from, struct arena *arena,
                                         struct feed_page *out);

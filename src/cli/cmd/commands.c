@@ -269,9 +269,6 @@ static int run(const struct cli_command *c, int argc, char **argv)
     struct options o;
     struct arena arena;
     int status = options_parse(c, argc, argv, &o);
-    /* Scripts pass words such as --short, which 0.2 ignored. They still get the version. */
-    if (status != EXIT_DONE && c == &version_command)
-        return cli_print_version(false);
     if (status != EXIT_DONE)
         return status;
     if (o.help) {

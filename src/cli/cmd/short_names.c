@@ -161,7 +161,7 @@ static int load_record_for_run(struct options *o, struct arena *arena)
     const char *cached = run_cached_environment(o, name, arena);
     int status = list_for_run(o, cached != NULL, &list);
     o->project_record = find_project(list, name);
-    bool failed = status != EXIT_DONE && jsonr_get_integer(list, "status") != 404;
+    bool failed = status != EXIT_DONE;
     bool is_key = span_is(credentials_key_project(o), name);
     json_decref(list);
     if (failed && cached && !cached[0] && !o->project)

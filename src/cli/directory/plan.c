@@ -500,8 +500,7 @@ static int check_transaction(struct checker *k, struct plan_step step, bool is_f
     if (status != EXIT_DONE)
         return status;
     status = dry_run_independent(k, step, false, &answer);
-    /* Also collect the affected environments from this second dry run. The first one was refused,
-     * and older servers do not list the environments in an error response. */
+    /* The refusal of the first dry run may not list the affected environments. */
     read_reaches(r, answer, &r->reaches);
     if (deletes)
         read_reaches(r, answer, &k->deleted);

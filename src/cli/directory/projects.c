@@ -71,14 +71,11 @@ void directory_check_member(const struct managed_object *x, struct arena *arena,
 
 /* ---- reading ---- */
 
-static int list_projects(struct directory_command *r, struct directory_objects *out, bool *exist)
+static int list_projects(struct directory_command *r, struct directory_objects *out)
 {
     const struct jdoc *answer;
     int status = directory_get(r, "/v1/projects", &answer);
     const struct jdoc *list = jdoc_get_typed(answer, "projects", JDOC_ARRAY);
-    *exist = status == EXIT_DONE;
-    if (r->http_status == 404) /* Earlier releases have no projects. */
-        status = EXIT_DONE;
     for (uint32_t i = 0; list && i < list->n; i++) {
         struct directory_error ignored;
         struct span name = arena_copy(r->arena, jdoc_get_text(&list->items[i], "name"));
@@ -112,18 +109,16 @@ static int identify_caller(struct directory_command *r)
 
 int directory_discover_projects(struct directory_command *r)
 {
-    bool exist;
-    int status = list_projects(r, &r->projects, &exist);
+    int status = list_projects(r, &r->projects);
     r->error_code = SPAN_NONE;
-    return status == EXIT_DONE && exist ? identify_caller(r) : status;
+    return status == EXIT_DONE ? identify_caller(r) : status;
 }
 
 int directory_fetch_projects(struct directory_command *r, struct object_selector s,
                              struct directory_objects *out)
 {
     struct directory_objects all = { 0 };
-    bool exist;
-    int status = list_projects(r, &all, &exist);
+    int status = list_projects(r, &all);
     if (status == EXIT_DONE && r->sees_own_projects &&
         (s.is_prefix || !directory_objects_find(&all, s.kind, s.name)))
         status = cli_error(EXIT_REFUSED, "you can read only the projects in which you have a role");

@@ -134,27 +134,11 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
-/* True if an import of a Spring repository's main branch must send the parameter "keep". Without
- * it, the import would delete the configs of other Git branches, which are stored under "@BRANCH/".
- * Older servers reject "keep", so it is sent only if such configs may exist. */
-static bool must_keep_labels(const struct import_state *m, const char *id)
+/* True if this imports a Spring repository's main branch, which must not delete the configs of
+ * other Git branches. They are stored under "@BRANCH/". */
+static bool must_keep_labels(const struct import_state *m)
 {
-    struct buf path;
-    if (m->kind->read != import_read_spring_cloud_config || (m->below && m->below[0]))
-        return false;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/config?limit=1");
-    path_query(&path, "prefix", LABEL_MARK);
-    path_query(&path, "environment", environment_of(id));
-    struct options home = *m->o;
-    home.consistency = "home";
-    json_t *list = door_try(&home, "GET", &path, SPAN_NONE);
-    cli_clear_session_token_unless_user_set(m->o);
-    json_t *items = json_object_get(list, "items");
-    bool none = json_is_array(items) && !json_array_size(items);
-    json_decref(list);
-    buf_close(&path);
-    return !none;
+    return m->kind->read == import_read_spring_cloud_config && !(m->below && m->below[0]);
 }
 
 /* Sends one environment's configs or flags to /v1/import. If `how` has the bit SHOW, prints the
@@ -171,7 +155,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "prefix", flags ? NULL : m->below || !m->mirrors ? m->below : "");
     path_query(&path, "change_log", m->reason);
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
-    path_query(&path, "keep", how & REPLACE && must_keep_labels(m, id) ? LABEL_MARK : NULL);
+    path_query(&path, "keep", how & REPLACE && must_keep_labels(m) ? LABEL_MARK : NULL);
     /* Spring's profiles override values whatever their types. */
     path_query(&path, "retype", m->kind->read == import_read_spring_cloud_config ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
@@ -224,8 +208,8 @@ static int spare_edits(struct import_state *m, const char *id, bool deletes)
         id, import_spare_edits(&m->h, &target, json_object_get(m->h.units, id), &m->spared));
 }
 
-/* True if the cluster refuses the environment as unknown, which an older cluster never does. It
- * asks for an export, with a prefix that keeps the response small. */
+/* True if the cluster refuses the environment as unknown, which it does only after the migration.
+ * It asks for an export, with a prefix that keeps the response small. */
 static bool is_refused_as_unknown(struct import_state *m, const char *environment)
 {
     struct options quiet = *m->o;

@@ -245,8 +245,8 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
 
 /* Counts the client groups that have disconnected. The count is exact if s->roster tracks every
  * process. Otherwise it is estimated from the drop in the number of connected groups. That estimate
- * is too low if new groups have connected meanwhile. Clients of 0.2 cannot announce a shutdown, so
- * for them only that drop counts. */
+ * is too low if new groups have connected meanwhile. For clients without a boot_id, only that drop
+ * counts. */
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {

@@ -238,8 +238,8 @@ static void remove_at(struct update *u, size_t i)
     u->changed = true;
 }
 
-/* True if the process's exit says nothing about the new values: it had to restart, or it may be a
- * recurring job of 0.2, which had no way to say so. */
+/* True if the process's exit says nothing about the new values: it had to restart, or it has no
+ * boot_id and may be a recurring job. */
 static bool was_meant_to_end(const struct rollout_process *p)
 {
     const uint32_t job = ROLLOUT_JOINED_LATER | ROLLOUT_LACKS_BOOT_ID;

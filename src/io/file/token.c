@@ -2,25 +2,14 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include "base/span.h"
-
-/* Returns the length of the text without its byte order mark. Windows PowerShell writes UTF-16. */
-static size_t to_ascii(uint8_t *text, size_t len)
-{
-    bool wide = span_starts(span_of(text, len), SPAN("\xff\xfe")) ||
-                span_starts(span_of(text, len), SPAN("\xfe\xff"));
-    size_t n = 0;
-    for (size_t i = wide                                                    ? 2
-                    : span_starts(span_of(text, len), SPAN("\xef\xbb\xbf")) ? 3
-                                                                            : 0;
-         i < len; i++)
-        if (text[i] || !wide)
-            text[n++] = text[i];
-    return n;
-}
+#include "base/text.h"
 
 static const char *take_token(struct span text, char *out)
 {
+    if (!utf8_valid(text))
+        return "it is not UTF-8; save it as UTF-8";
+    if (span_starts(text, SPAN("\xef\xbb\xbf")))
+        text = span_from(text, 3);
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
     while (text.len && text.data[text.len - 1] <= ' ')
@@ -45,7 +34,7 @@ const char *token_file_read(const char *path, char out[TOKEN_FILE_MAX])
     size_t len = fread(text, 1, sizeof(text), f);
     const char *why = ferror(f)             ? strerrordesc_np(errno)
                       : len == sizeof(text) ? "it is too long for a token"
-                                            : take_token(span_of(text, to_ascii(text, len)), out);
+                                            : take_token(span_of(text, len), out);
     fclose(f);
     explicit_bzero(text, len);
     return why;

@@ -208,7 +208,7 @@ static bool split_cookie(struct span cookie, struct span words[3])
 }
 
 /* Finds the login cookie that matches the callback's OAuth state parameter. Returns false if there
- * is none. An earlier release used a single cookie for all logins, which is still accepted. */
+ * is none. */
 static bool find_login(struct call *call, struct span words[3])
 {
     struct span state = SPAN_NONE, cookie;
@@ -217,9 +217,8 @@ static bool find_login(struct call *call, struct span words[3])
         !has_state || !state.len)
         return false;
     struct span name = ARENA_JOIN(&call->arena, cookie_name(call, state), SPAN("="));
-    bool found = login_find_cookie(&call->http, (const char *)name.data, &cookie) ||
-                 login_find_cookie(&call->http, LOGIN_COOKIE "=", &cookie);
-    return found && split_cookie(cookie, words) && span_equal(state, words[0]);
+    return login_find_cookie(&call->http, (const char *)name.data, &cookie) &&
+           split_cookie(cookie, words) && span_equal(state, words[0]);
 }
 
 /* Formats the error that the issuer returned instead of a code (RFC 6749 4.1.2.1), for the user and

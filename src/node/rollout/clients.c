@@ -279,11 +279,7 @@ static bool acknowledges(struct client_scan *x, const struct delivery_row *row)
         return false;
     if (x->polls)
         return row->poll_due_ms > x->now_ms || had_new_values(x, false, row->revision);
-    /* Under 0.2, "runs": 0 was no promise to acknowledge. Its clients have neither a boot_id nor a
-     * resolved view. */
-    bool promises =
-        row->acks && (x->client.flags & ROLLOUT_HAS_BOOT_ID || (row->resolves && !row->reads));
-    return promises || row->revision || row->failed || row->restart_revision;
+    return row->acks || row->revision || row->failed || row->restart_revision;
 }
 
 static void begin_client(struct client_scan *x, const struct delivery_row *row)

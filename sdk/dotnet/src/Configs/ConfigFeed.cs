@@ -194,11 +194,7 @@ internal sealed class ConfigFeed : Subscription
         }
         try
         {
-            // An older server gets no acknowledgement, so that its rollouts wait too.
-            if (refusal is not RestartNeededException || CanReportRestart)
-            {
-                await PostAsync(ack);
-            }
+            await PostAsync(ack);
             return null;
         }
         catch (ConfmanException e)

@@ -22,7 +22,7 @@ internal class Credentials(string? token)
         }
         if (tokenFile is not null)
         {
-            string Read() => CheckToken(Settings.ReadFile(tokenFile, "the token file"),
+            string Read() => CheckToken(Settings.ReadUtf8(tokenFile, "the token file"),
                 $"token file {tokenFile}");
             return new RenewedToken(Read(), _ => new(Read()), options.TimeProvider);
         }

@@ -2,6 +2,7 @@ using System.Globalization;
 using System.Reflection;
 using System.Text;
 using System.Text.RegularExpressions;
+using System.Text.Unicode;
 
 namespace Confman;
 
@@ -87,11 +88,18 @@ internal sealed partial class Settings
         + Uri.EscapeDataString(slot > 1 ? $"{_instance}#{slot}" : _instance) + _labels;
 
     /// <summary>Reads UTF-8, or the encoding that a byte order mark names.</summary>
-    public static string ReadFile(string path, string what)
+    public static string ReadFile(string path, string what) => Read(File.ReadAllText, path, what);
+
+    public static string ReadUtf8(string path, string what) =>
+        Read(File.ReadAllBytes, path, what) is var bytes && Utf8.IsValid(bytes)
+            ? Encoding.UTF8.GetString(bytes)
+            : throw new ConfmanException($"{what} {path} is not UTF-8; save it as UTF-8");
+
+    private static T Read<T>(Func<string, T> read, string path, string what)
     {
         try
         {
-            return File.ReadAllText(path);
+            return read(path);
         }
         catch (Exception e) when (e is IOException or UnauthorizedAccessException)
         {

@@ -14,6 +14,8 @@ namespace Confman;
 internal abstract class Subscription(ConfmanClient client, string kind, string subject)
     : IAsyncDisposable
 {
+    private const string TooOld = "the server is older than release 0.4; upgrade it";
+
     private readonly CancellationTokenSource _stop = new();
     private readonly TaskCompletionSource _started =
         new(TaskCreationOptions.RunContinuationsAsynchronously);
@@ -55,9 +57,6 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
 
     /// <summary>True if each endpoint has failed since the last message.</summary>
     protected bool HasTriedAll => _failures >= client.Transport.Endpoints.Length;
-
-    /// <summary>False if the member does not know the field "restart" of an ack.</summary>
-    protected bool CanReportRestart => _mailbox?.AcceptsRestart ?? true;
 
     protected abstract string Query { get; }
 
@@ -283,7 +282,9 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
         }
         catch (ConfmanException e)
         {
-            return (e, null);
+            bool isOld = e.Message.Contains("unknown query parameter")
+                || e.Message.Contains("topic must be");
+            return (isOld ? new ConfmanUnavailableException(TooOld) : e, null);
         }
         catch (Exception e)
         {
@@ -312,13 +313,11 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     {
         switch (type)
         {
-            case "welcome" when kind != "services"
-                && !message.IsTrue(kind == "view" ? "resolve" : kind):
-                throw ConfmanException.FromServer(400, null, "the server is too old; upgrade it");
+            case "welcome" when !message.IsTrue("restart"):
+                throw new ConfmanUnavailableException(TooOld);
             case "welcome":
                 _mailbox = new(endpoint,
-                    "/v1/subscribe/" + Uri.EscapeDataString(message.Text("stream") ?? ""),
-                    message.IsTrue("restart"));
+                    "/v1/subscribe/" + Uri.EscapeDataString(message.Text("stream") ?? ""));
                 break;
             case "denied" or "error":
                 string code = message.Text("code") ?? type;
@@ -365,5 +364,5 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     }
 
     /// <summary>Where the client's messages for an open stream are posted.</summary>
-    private sealed record Mailbox(Endpoint Endpoint, string Path, bool AcceptsRestart);
+    private sealed record Mailbox(Endpoint Endpoint, string Path);
 }

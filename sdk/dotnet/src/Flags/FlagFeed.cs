@@ -12,7 +12,7 @@ internal sealed class FlagFeed : Subscription
     private const int MostNamesInReport = 20_000;
     private static readonly TimeSpan s_saveInterval = TimeSpan.FromSeconds(3);
     private static readonly TimeSpan s_reportInterval = TimeSpan.FromMinutes(1);
-    private static readonly TimeSpan s_upgradeCheckInterval = TimeSpan.FromSeconds(30);
+    private static readonly TimeSpan s_permissionInterval = TimeSpan.FromSeconds(30);
 
     private readonly ConcurrentDictionary<string, StrongBox<long>> _counts = new();
     private readonly CancellationTokenSource _closed = new();
@@ -112,16 +112,15 @@ internal sealed class FlagFeed : Subscription
 
     protected override TimeSpan? OnFailure(ConfmanException failure)
     {
-        // A proxy without a backend may answer 403 or 404 too, but it gives no code.
-        if (failure is { Status: 400 } or { Status: 403 or 404, Code: not null }
-            or { Code: "denied" })
+        // A proxy without a backend may answer 403 too, but it gives no code.
+        if (failure is { Status: 403, Code: not null } or { Code: "denied" })
         {
-            // The server is old, or lets this client evaluate flags but not read them.
+            // The server may let this client evaluate flags, but not read them.
             _ = _cacheFailure.Value;
             _isUnsaved |= !_isRemote; // The file's compiled flags are no longer kept up to date.
             (_isRemote, _isUnreachable, _set) = (true, false, null);
             MarkStarted();
-            return HasTriedAll ? s_upgradeCheckInterval : Background.Backoff(1);
+            return HasTriedAll ? s_permissionInterval : Background.Backoff(1);
         }
         _isUnreachable |= HasTriedAll;
         return null;
@@ -263,7 +262,7 @@ internal sealed class FlagFeed : Subscription
             }
             catch (ConfmanException)
             {
-                return; // The counts are kept. An old server answers 404.
+                return; // The counts are kept.
             }
             foreach (var (name, count) in batch)
             {

@@ -11,12 +11,10 @@ from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded, Unava
 from ._listeners import ErrorListener, report
 from ._stream import Message
 from ._subscription import Session, Subscription
-from ._transport import Response
 
 T = TypeVar("T")
 
 _ACK_ERROR_CHARS_MAX = 300  # A message has at most 4,096 bytes, and JSON escapes take up to 12.
-_TOO_OLD = "the server is too old for this library: it cannot resolve a subscription; upgrade it"
 
 
 class Config(Subscription, Generic[T]):
@@ -37,7 +35,6 @@ class Config(Subscription, Generic[T]):
         self._served: dict[str, Item] = {}
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
-        self._server_knows_restart = False
         self._awaits_server = False         # none has answered since the start from the cache file
         self._is_inherited = False          # from the parent of a fork
 
@@ -66,16 +63,7 @@ class Config(Subscription, Generic[T]):
         return {"prefix": self._prefix, **self._session.selection, "resolve": "true",
                 "runs": str(self.revision)}
 
-    def _rejection(self, response: Response) -> ConfmanError:
-        if response.status == 400 and b"unknown query parameter" in response.body:
-            return ConfmanError(f"{response.endpoint}: {_TOO_OLD}")
-        return super()._rejection(response)
-
     def _handle(self, message: Message) -> None:
-        if message.get("type") == "welcome":
-            if not message.get("resolve"):
-                raise ConfmanError(_TOO_OLD)
-            self._server_knows_restart = bool(message.get("restart"))
         if message.get("type") != "view":
             return
         if warning := message.get("warning"):
@@ -90,9 +78,7 @@ class Config(Subscription, Generic[T]):
         self._lost_at = None
         try:
             fields = self._accept(message["revision"])
-            # An older server gets no acknowledgement, so that its rollouts wait too.
-            if self._server_knows_restart or "restart" not in fields:
-                self._stream.send({"type": "ack", "revision": message["revision"], **fields})
+            self._stream.send({"type": "ack", "revision": message["revision"], **fields})
         finally:
             self._answered.set()
 

@@ -1,6 +1,5 @@
 """Tokens, passwords and certificates, all of which can be renewed while a client runs."""
 import base64
-import codecs
 import contextlib
 import hashlib
 import inspect
@@ -32,9 +31,9 @@ def _check_token(token: object) -> str:
 def _read_token(path: str) -> str:
     try:
         with open(path, "rb") as file:
-            data = file.read(_TOKEN_FILE_BYTES_MAX)
-        is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        return _check_token(data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace"))
+            return _check_token(file.read(_TOKEN_FILE_BYTES_MAX).decode("utf-8-sig"))
+    except UnicodeDecodeError:
+        raise AuthError(f"the token file {path} is not UTF-8; save it as UTF-8") from None
     except OSError as e:
         raise AuthError(f"cannot read the token file {path}: {e.strerror}") from None
     except AuthError as e:

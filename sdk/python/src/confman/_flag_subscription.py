@@ -13,7 +13,7 @@ from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
 from ._rules import FlagSet
-from ._stream import Denied, Ended, Message, Unsupported
+from ._stream import Denied, Dispensable, Ended, Message
 from ._subscription import Session, Subscription
 from ._transport import Response
 from ._usage import Usage
@@ -131,8 +131,6 @@ class FlagSubscription(Subscription):
         return None
 
     def _rejection(self, response: Response) -> ConfmanError:
-        if response.status == 400 and b"topic" in response.body:
-            return Unsupported()
         return Denied(response.error()) if response.status == 403 else super()._rejection(response)
 
     def _on_disconnect(self, error: ConfmanError | None) -> None:
@@ -141,13 +139,13 @@ class FlagSubscription(Subscription):
             error = None
         self._parts, self._delivered = [], False
         self.member_answers = isinstance(error, Ended)
-        if isinstance(error, Unsupported | Denied):
+        if isinstance(error, Denied):
             with self._lock:
                 if self.local or self._stored:      # No server would keep them current.
                     self.remote.unsaved = True
                 self.local, self.ready = None, True
             self._answered.set()
-            error = Unsupported()   # Each evaluation reports a denial that concerns it.
+            error = Dispensable()   # Each evaluation reports a denial that concerns it.
         super()._on_disconnect(error)
 
     @property
@@ -157,8 +155,6 @@ class FlagSubscription(Subscription):
     def _handle(self, message: Message) -> None:
         if message.get("type") == "welcome":
             self._parts, self._delivered = [], False
-            if not message.get("flags"):
-                raise Unsupported
         if message.get("type") != "flags":
             return
         self._parts.append(message)

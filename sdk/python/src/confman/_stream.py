@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import random
+import re
 import socket
 import threading
 import time
@@ -22,6 +23,7 @@ _SERVER_DELAY_MAX_S = 300
 _REFUSED_DELAY_S = 10.0
 _TOKEN_CHECK_MIN_S, _TOKEN_CHECK_MAX_S = 0.1, 60.0
 _LINE_BYTES_MAX = 128 << 20
+_TOO_OLD = "is older than release 0.4; upgrade it"
 
 
 class Denied(AuthError):
@@ -32,8 +34,8 @@ class Ended(UnavailableError):
     """A member answers, but has ended the subscription, usually because it has no leader."""
 
 
-class Unsupported(ConfmanError):
-    """The server does not offer the subscription, and the subscriber can do without it."""
+class Dispensable(ConfmanError):
+    """The subscription is denied, and the subscriber can do without it."""
 
 
 class Subscriber(Protocol):
@@ -111,7 +113,7 @@ class Stream:
             if self._stopped.is_set():
                 return
             self._subscriber._on_disconnect(error)
-            if isinstance(error, Unsupported):
+            if isinstance(error, Dispensable):
                 self._server_delay = _REFUSED_DELAY_S
             delay = min(self._server_delay, _SERVER_DELAY_MAX_S) + random.uniform(0, backoff)
             if self._stopped.wait(delay):
@@ -126,6 +128,8 @@ class Stream:
             refusal = self._follow(endpoint, authorization)
             if refusal and (renewed := self._transport.renew(authorization, refusal)):
                 refusal = self._follow(endpoint, renewed)
+            if refusal and re.search(b"unknown query parameter|topic must be", refusal.body):
+                return ConfmanError(f"{endpoint} {_TOO_OLD}")
             if refusal and refusal.retry_after.isdecimal():
                 self._server_delay = int(refusal.retry_after)
             return self._subscriber._rejection(refusal) if refusal else None
@@ -204,6 +208,8 @@ class Stream:
         for message in messages:
             kind = message.get("type")
             if kind == "welcome":
+                if not message.get("restart"):
+                    raise ConfmanError(f"{endpoint} {_TOO_OLD}")
                 sock.settimeout(2 * message["ping_ms"] / 1000)
                 self._reply_to = endpoint, "/v1/subscribe/" + quote(message["stream"], safe="")
                 self._server_delay = message.get("reconnect_ms", 0) / 1000

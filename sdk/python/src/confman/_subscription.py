@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from ._errors import AuthError, ConfmanError, UnavailableError
 from ._listeners import ErrorListener, LoopListener, report, running_loop
-from ._stream import Message, Stream, Subscriber, Unsupported
+from ._stream import Dispensable, Message, Stream, Subscriber
 from ._transport import Response, Transport
 
 _ERRORS_MAX = 32
@@ -118,10 +118,10 @@ class Subscription(ABC):
         """Reports each cause once for an outage. The start reports those from before it."""
         if self._closed:
             return
-        self._failures = 0 if isinstance(error, Unsupported | AuthError) else self._failures + 1
+        self._failures = 0 if isinstance(error, Dispensable | AuthError) else self._failures + 1
         if self._lost_at is None:
             self._lost_at = time.monotonic()
-        if error and not isinstance(error, Unsupported):
+        if error and not isinstance(error, Dispensable):
             self._note_error(error)
         if isinstance(error, AuthError) or self._invalid or (self._loaded and self._offline):
             self._answered.set()

@@ -31,8 +31,6 @@ class Usage:
                 self._settled[name] += 1
             for start in range(0, len(counts), _NAMES_PER_REPORT):
                 part = dict(counts[start:start + _NAMES_PER_REPORT])
-                response = self._session.transport.request("POST", path, {"counts": part},
-                                                           repeatable=False)
-                if response.status != 404:      # An older server does not count.
-                    response.check()
+                self._session.transport.request("POST", path, {"counts": part},
+                                                repeatable=False).check()
                 self._settled.update(part)

@@ -160,7 +160,7 @@ class _Stream(Stream):
         self._state, self.revision = state, 0
 
     def start(self) -> None:
-        self._subscriber._receive({"type": "welcome", "resolve": True, "flags": True})
+        self._subscriber._receive({"type": "welcome"})
         self.catch_up()
         with self._state.lock:
             self._state.streams.append(self)

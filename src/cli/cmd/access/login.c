@@ -65,7 +65,7 @@ static int run_login(const struct options *o, struct arena *arena)
     nobody.user = NULL;
     nobody.token = "";
     if (o->user && option_flag(o, "device"))
-        cli_error(EXIT_DONE, "warning: --device has no effect on a login with --user");
+        return cli_error(EXIT_USAGE, "login: --device has no effect with --user or CONFMAN_USER");
     user.token = NULL;
     if (!o->user && o->context && !option_flag(o, "device"))
         user.user = o->context->user;

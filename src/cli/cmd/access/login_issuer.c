@@ -14,64 +14,23 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/cipher/cipher.h"
-#include "io/fetch/fetch.h"
 #include "io/tcp/tcp.h"
 #include "wire/http/http.h"
-#include "wire/oidc/oidc.h"
 
 enum {
     LOGIN_WAIT_MS = 300 * 1000, /* timeout for the browser's redirect */
     HEAD_BYTES_MAX = 16384,
-    DOCUMENT_BYTES_MAX = 256 << 10,
 };
 
 struct flow {
     const struct options *o;
     struct arena *arena;
-    /* The OIDC issuer URL, client ID and scopes, as reported by the server. */
-    const char *issuer, *client, *scopes;
-    struct oidc_discovery discovery;
-    /* The confman server has done the OIDC discovery, and also exchanges the authorization code for
-     * a token. */
-    bool by_server;
+    const char *login_url, *client, *scopes; /* as reported by the server */
     struct buf state, verifier, back;
     int listener;
     int browser;  /* the connection that brought the issuer's answer, or -1 */
     bool refused; /* the issuer redirected the browser with an error instead of a code */
 };
-
-static int request_issuer(const char *url, const char *form, struct buf *body)
-{
-    struct fetch f = {
-        .url = url, .form = form, .timeout_ms = 10000, .bytes_max = DOCUMENT_BYTES_MAX, .body = body
-    };
-    if (fetch_do(&f) != ERR_OK)
-        return cli_error(EXIT_UNREACHABLE, "the issuer: %s", f.why);
-    if (f.status != 200)
-        return cli_error(EXIT_REFUSED, "the issuer answered HTTP %d: %.*s", f.status,
-                         (int)(body->len < 400 ? body->len : 400), (const char *)body->data);
-    return EXIT_DONE;
-}
-
-static int discover(struct flow *f)
-{
-    struct buf url, body;
-    size_t len = strlen(f->issuer);
-    buf_open(&url, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_put(&url, f->issuer, len && f->issuer[len - 1] == '/' ? len - 1 : len);
-    buf_text(&url, "/.well-known/openid-configuration");
-    buf_u8(&url, 0);
-    int status = request_issuer((const char *)url.data, NULL, &body);
-    if (status == EXIT_DONE &&
-        (oidc_discovery_read(buf_all(&body), f->arena, &f->discovery) != ERR_OK ||
-         !f->discovery.login_url.len || !f->discovery.token_url.len))
-        status = cli_error(EXIT_REFUSED, "the issuer's discovery document has no login "
-                                         "endpoints; check the server's --oidc-issuer");
-    buf_close(&url);
-    buf_close(&body);
-    return status;
-}
 
 static void random_text(struct buf *out)
 {
@@ -90,7 +49,7 @@ static void print_url(struct flow *f)
 {
     uint8_t hash[32];
     struct buf url, challenge;
-    struct span base = f->discovery.login_url;
+    struct span base = span_text(f->login_url);
     CHECK(EVP_Digest(f->verifier.data, f->verifier.len, hash, NULL, EVP_sha256(), NULL) == 1);
     buf_open(&url, &cli_heap);
     buf_open(&challenge, &cli_heap);
@@ -244,35 +203,10 @@ static int exchange_by_server(struct flow *f, struct span code, struct span *tok
     return status;
 }
 
-static int exchange(struct flow *f, struct span code, struct span *token)
-{
-    struct buf form, body;
-    struct oidc_answer answer;
-    buf_open(&form, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_text(&form, "grant_type=authorization_code");
-    add_parameter(&form, "code", code);
-    add_parameter(&form, "redirect_uri", buf_all(&f->back));
-    add_parameter(&form, "client_id", span_text(f->client));
-    add_parameter(&form, "code_verifier", buf_all(&f->verifier));
-    buf_u8(&form, 0);
-    int status = request_issuer(arena_text(f->arena, f->discovery.token_url),
-                                (const char *)form.data, &body);
-    if (status == EXIT_DONE && oidc_answer_read(buf_all(&body), f->arena, &answer) != ERR_OK)
-        status = cli_error(EXIT_REFUSED, "the issuer returned no id_token");
-    *token = status == EXIT_DONE ? answer.token : SPAN_NONE;
-    buf_close(&form);
-    buf_close(&body);
-    return status;
-}
-
 static int begin_flow(struct flow *f)
 {
     struct tcp_address here = { .host = "127.0.0.1", .port = "0" };
     char why[TCP_WHY_MAX];
-    int status = f->by_server ? EXIT_DONE : discover(f);
-    if (status != EXIT_DONE)
-        return status;
     if (tcp_listen(&here, &f->listener, why) != ERR_OK)
         return cli_error(EXIT_REFUSED, "%s", why);
     random_text(&f->state);
@@ -362,18 +296,13 @@ int login_with_oidc_issuer(const struct options *o, const json_t *method, struct
 {
     struct flow f = { .o = o, .arena = arena, .listener = -1, .browser = -1 };
     struct span code;
-    f.issuer = json_string_value(json_object_get(method, "issuer"));
+    f.login_url = string_field(method, "login_url");
     f.client = json_string_value(json_object_get(method, "client_id"));
     f.scopes = json_string_value(json_object_get(method, "scopes"));
-    if (!f.issuer || !f.client || !f.scopes)
-        return cli_error(
-            EXIT_UNREACHABLE,
-            "the issuer's response cannot be decoded; check the server's --oidc-issuer");
-    const char *url = json_string_value(json_object_get(method, "login_url"));
-    /* A server at cluster version 4 sends no login_url. The CLI then contacts the OIDC issuer
-     * directly. */
-    f.by_server = url != NULL;
-    f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
+    if (!f.login_url || !f.client || !f.scopes)
+        return cli_error(EXIT_UNREACHABLE,
+                         "the server has not got a login page from its issuer; try again, or "
+                         "check the server's log and its --oidc-issuer");
     bool device = jsonr_get_bool(method, "device");
     if (option_flag(o, "device") && !device)
         return cli_error(EXIT_REFUSED, "the issuer does not support logins without a browser "
@@ -387,7 +316,7 @@ int login_with_oidc_issuer(const struct options *o, const json_t *method, struct
     if (status == EXIT_DONE)
         status = wait_for_code(&f, &code);
     if (status == EXIT_DONE)
-        status = f.by_server ? exchange_by_server(&f, code, token) : exchange(&f, code, token);
+        status = exchange_by_server(&f, code, token);
     if (f.browser >= 0)
         answer_browser(f.browser, "200 OK",
                        status == EXIT_DONE ? "You are logged in. This page may be closed."

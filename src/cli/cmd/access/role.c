@@ -102,8 +102,8 @@ static void print_keys(const json_t *permission)
     print_template(": {right}\n", permission);
 }
 
-/* Returns false if the role must be shown as key ranges: the server is older or does not serve
- * REST, or a key is not text. An error is then reported by the request for the ranges. */
+/* Returns false if the role must be shown as key ranges: the server does not serve REST, or a key
+ * is not text. An error is then reported by the request for the ranges. */
 static bool print_summary(const struct options *o)
 {
     struct buf path;

@@ -162,19 +162,6 @@ static int get_draft(const struct options *o, const struct cli_request *r, json_
     return status;
 }
 
-/* An edit without an environment repeats the stored one, because older servers use `default`. */
-static int read_edit(const struct options *o, struct cli_request *r)
-{
-    json_t *draft;
-    int status = read_proposal(o, r);
-    if (status != EXIT_DONE || option_given(o, "environment"))
-        return status;
-    status = get_draft(o, r, &draft);
-    path_query(&r->path, "environment", jsonr_get_string(draft, "environment"));
-    json_decref(draft);
-    return status;
-}
-
 static int run_list(const struct options *o, struct arena *arena)
 {
     json_t *items = json_array(), *all = json_pack("{s:o}", "items", items), *page;
@@ -270,7 +257,7 @@ static const struct cli_verb draft_verbs[] = {
               "change",
       .options = { &opt_show_revision } },
     { "edit ID JSON|FILE|-", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "PUT",
-      .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_edit,
+      .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_proposal,
       .print = print_with_warning,
       .text =
           "replace the contents of a draft; without --environment, the draft keeps its environment",

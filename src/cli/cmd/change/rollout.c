@@ -232,7 +232,7 @@ static int run_status(const struct options *o, struct arena *arena)
     if (o->n_args == 1)
         return list_active(o);
     if (option_given(o, "limit"))
-        cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
+        return cli_error(EXIT_USAGE, "--limit has no effect on the status of one rollout");
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE && option_flag(o, "wait") && options_number(o->args[1], &id))
         status = cli_wait_for_rollout(o, id, false);

@@ -257,9 +257,9 @@ static int run_timeline(const struct options *o, struct arena *arena)
 {
     struct buf path;
     if (option_given(o, "minutes") && !option_given(o, "around"))
-        cli_error(EXIT_DONE, "warning: --minutes has no effect without --around");
+        return cli_error(EXIT_USAGE, "timeline: --minutes has no effect without --around");
     if (option_flag(o, "prefix") && !o->n_args)
-        cli_error(EXIT_DONE, "warning: --prefix has no effect without PREFIX");
+        return cli_error(EXIT_USAGE, "timeline: --prefix has no effect without PREFIX");
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/timeline");
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);

@@ -172,7 +172,7 @@ static int run_cluster(const struct options *o, struct arena *arena)
     struct up u = { .dir = option_text_or(o, "data-dir", "data"),
                     .regions = option_number(o, "regions"),
                     .members = option_given(o, "nodes") ? option_number(o, "nodes") : 3,
-                    .port = option_nonzero_or(o, "base-port", 2379) };
+                    .port = option_number_or(o, "base-port", 2379) };
     int status = EXIT_DONE;
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;
@@ -181,6 +181,8 @@ static int run_cluster(const struct options *o, struct arena *arena)
     if (u.members < 1 || u.members > NODES_MAX)
         return cli_error(EXIT_USAGE, "cluster up: --nodes must be from 1 to %d", NODES_MAX);
     u.n = u.members * (u.regions ? u.regions : 1);
+    if (u.port < 1)
+        return cli_error(EXIT_USAGE, "cluster up: --base-port must be at least 1");
     if (u.port + 4 * u.n - 1 > PORT_MAX)
         return cli_error(EXIT_USAGE,
                          "cluster up: --base-port is too high; all ports must stay below 65536");

@@ -1,11 +1,10 @@
-/* `confman doctor`: prints the findings that the server has computed, or those of cli/upgrade. */
+/* `confman doctor`: prints the findings that the server has computed. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/cluster/health.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
-#include "cli/upgrade/upgrade.h"
 
 enum { EXIT_INCOMPLETE = 4 };
 
@@ -73,58 +72,8 @@ static json_t *report_only(const char *reason)
                      "the server refused the request", "passed");
 }
 
-static void print_upgrade_report(const json_t *report)
-{
-    const json_t *findings = json_object_get(report, "findings"), *item, *step;
-    const char *target = jsonr_get_string(report, "target");
-    size_t i, j, problems = 0;
-    printf("The cluster is at release %s (cluster version %lld).\n",
-           jsonr_get_string(report, "release"), jsonr_get_integer(report, "level"));
-    json_array_foreach(findings, i, item)
-    {
-        const json_t *names = json_object_get(item, "names");
-        const char *severity = jsonr_get_string(item, "severity");
-        problems += strcmp(severity, "advice") != 0;
-        printf("\n%-8s %s%s", severity, jsonr_get_string(item, "title"),
-               json_array_size(names) ? ": " : "");
-        print_list(names);
-        puts(jsonr_get_bool(item, "more_names") ? " and more" : "");
-        json_array_foreach(json_object_get(item, "steps"), j, step)
-            printf("%-8s - %s\n", "", json_string_value(step));
-    }
-    if (!json_array_size(findings))
-        printf("\nNo step is needed for %s.\n", target);
-    else if (problems)
-        printf("\nResolve %zu warning%s before you upgrade to %s.\n", problems,
-               problems == 1 ? "" : "s", target);
-    else
-        printf("\nNo warnings for the upgrade to %s.\n", target);
-    if (problems < json_array_size(findings))
-        puts("Go through the advice: it depends on programs and settings that cannot be seen from "
-             "here.");
-}
-
-static int check_upgrade(const struct options *o)
-{
-    json_t *report;
-    int status = upgrade_check(o, &report);
-    if (status != EXIT_DONE)
-        return cli_error(status, "the upgrade was not checked");
-    if (o->json) {
-        door_print(report, false);
-        puts("");
-    } else {
-        print_upgrade_report(report);
-    }
-    status = strcmp(jsonr_get_string(report, "status"), "ready") == 0 ? EXIT_DONE : EXIT_REFUSED;
-    json_decref(report);
-    return status;
-}
-
 static int run_doctor(const struct options *o, struct arena *arena)
 {
-    if (option_flag(o, "upgrade"))
-        return check_upgrade(o);
     char why[JSONR_WHY_MAX];
     struct span body;
     json_t *report = NULL;
@@ -139,15 +88,12 @@ static int run_doctor(const struct options *o, struct arena *arena)
         if (status == EXIT_DONE && jsonr_read(body, &report, why) != ERR_OK)
             status = cli_error(EXIT_UNREACHABLE, "the response is not JSON; is this confman?");
     } while (health_reconnect_if_no_quorum(c, &report));
-    bool unsupported = client_http_status(c) == 404;
     client_close(c);
     const char *reason = report ? NULL : health_fetch_write_failure_reason(o, arena);
     if (reason)
         report = report_only(reason);
     if (!report)
-        return cli_error(status, "nothing was checked%s",
-                         unsupported ? "; the server is older than 0.3, so only --upgrade works"
-                                     : "");
+        return cli_error(status, "nothing was checked");
     if (o->json) {
         door_print(report, false);
         puts("");
@@ -162,13 +108,8 @@ static int run_doctor(const struct options *o, struct arena *arena)
     return status;
 }
 
-static const struct cli_option opt_upgrade = {
-    "upgrade", OPTION_FLAG,
-    .text = "instead, list what to do before this cluster is upgraded to this binary's release"
-};
-
 static const struct cli_verb doctor_verbs[] = {
-    { "", VERB_READS, .run = run_doctor, .options = { &opt_upgrade } },
+    { "", VERB_READS, .run = run_doctor },
     { 0 },
 };
 

@@ -4,7 +4,7 @@
 #include "cli/table.h"
 
 /* Returns the response of /v1/doctor, which the caller must json_decref. On failure, returns NULL
- * and prints no error, because etcd and older releases have no such route. */
+ * and prints no error, because etcd has no such route. */
 json_t *health_fetch_report(struct client *c);
 /* If the health report says that there is no quorum, reconnects c to another member that has a
  * leader. In that case it frees and clears *report and returns true, and the caller must fetch the

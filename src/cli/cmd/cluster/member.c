@@ -41,7 +41,7 @@ static struct span first(const struct span *urls, size_t n)
     return n ? urls[0] : SPAN_NONE;
 }
 
-/* A member that etcdctl or an older release has added gets its name when it first starts. */
+/* A member that etcdctl has added gets its name when it first starts. */
 static int report_unknown_member(const struct options *o, const struct pb_member_list_response *r)
 {
     cli_error(EXIT_USAGE, "no member is named %s; see confman member list", o->args[1]);

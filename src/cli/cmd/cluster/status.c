@@ -34,7 +34,7 @@ static void print_summary(const struct pb_status_response *r, const json_t *repo
 }
 
 /* Prints the fields of a server's Status response. `report` is confman's health report, or NULL if
- * the server is etcd or an older release. */
+ * the server is etcd. */
 static void print_fields(const struct options *o, const struct pb_status_response *r,
                          const json_t *report)
 {

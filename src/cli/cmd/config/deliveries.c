@@ -158,7 +158,7 @@ static int run_deliveries(const struct options *o, struct arena *arena)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/deliveries?limit=%lld", (long long)option_nonzero_or(o, "limit", 1000));
+    buf_format(&path, "/v1/deliveries?limit=%lld", (long long)option_number_or(o, "limit", 1000));
     const char *kind = option_flag(o, "flags")    ? "flags"
                        : option_flag(o, "prefix") ? "prefix"
                                                   : "key";

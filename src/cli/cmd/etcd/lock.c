@@ -96,7 +96,7 @@ static int wait_at_one_member(struct turn *t, const char *path, struct buf *requ
     struct client *c = client_open(t->o);
     if (!c)
         return EXIT_UNREACHABLE;
-    t->ttl_s = option_nonzero_or(t->o, "ttl", TTL_S);
+    t->ttl_s = option_number_or(t->o, "ttl", TTL_S);
     t->asked_ms = loop_lasting_ms();
     int status = lock_grant_lease(c, &t->ttl_s, &t->lease, t->arena);
     if (status == EXIT_DONE)
@@ -141,6 +141,8 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
 {
     int64_t until_ms = 0;
     int status;
+    if (!option_number_or(t->o, "ttl", TTL_S))
+        return cli_error(EXIT_USAGE, "--ttl must be at least 1 second");
     while ((status = wait_at_one_member(t, path, request, answer, fill)) == EXIT_UNREACHABLE) {
         if (t->lease && (!until_ms || !t->o->timeout_typed))
             until_ms =

@@ -36,7 +36,7 @@ static int bad_escape(int line)
 
 /* Decodes the escape sequence after a backslash, and appends the result to *out. Returns the length
  * of the sequence, or 0 if it is invalid. The sequences are those of Go strings, as in etcdctl, but
- * a word cannot hold a zero byte. Escaped punctuation stands for itself, as in earlier releases. */
+ * a word cannot hold a zero byte. Escaped punctuation stands for itself. */
 static size_t decode_escape(const char *in, char **out)
 {
     static const char letters[] = "abfnrtv", controls[] = "\a\b\f\n\r\t\v";

@@ -53,32 +53,18 @@ static const char *state_of(const json_t *definition)
     return killed ? "KILLED" : "ENABLED";
 }
 
-static void list_path(struct buf *path, const struct options *o, const char *after)
-{
-    buf_reset(path);
-    path_of(path, o, NULL, "");
-    path_query(path, "prefix", o->args[1]);
-    path_query(path, "after", after);
-    path_query(path, "own", option_flag(o, "own") ? "true" : NULL);
-    path_query(path, "unused_for", option_text(o, "unused"));
-}
-
-/* A terminal also shows the last use, which a server of release 0.1 refuses to list. */
+/* A terminal also shows the last use. */
 static int read_page(const struct options *o, const char *after, struct arena *arena, json_t **page)
 {
     struct buf path;
-    int status = EXIT_DONE;
     buf_open(&path, arena->alloc);
-    *page = NULL;
-    if (!o->json && isatty(STDOUT_FILENO) && !option_text(o, "unused")) {
-        list_path(&path, o, after);
-        path_query(&path, "usage", "true");
-        *page = door_try(o, "GET", &path, SPAN_NONE);
-    }
-    if (!*page) {
-        list_path(&path, o, after);
-        status = door_ask(o, "GET", &path, SPAN_NONE, page);
-    }
+    path_of(&path, o, NULL, "");
+    path_query(&path, "prefix", o->args[1]);
+    path_query(&path, "after", after);
+    path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
+    path_query(&path, "unused_for", option_text(o, "unused"));
+    path_query(&path, "usage", !o->json && isatty(STDOUT_FILENO) ? "true" : NULL);
+    int status = door_ask(o, "GET", &path, SPAN_NONE, page);
     buf_close(&path);
     return status;
 }
@@ -106,7 +92,7 @@ static int run_list(const struct options *o, struct arena *arena)
             const json_t *d = json_object_get(f, "definition");
             table_add_cell(t, "%s", state_of(d));
             table_add_cell(t, "%s", jsonr_get_string(d, "defaultVariant"));
-            const char *audience = jsonr_get_string(f, "audience"); /* since release 0.4 */
+            const char *audience = jsonr_get_string(f, "audience");
             table_add_cell(t, "%s", audience[0] ? audience : state_of(d));
             const char *last = jsonr_get_string(json_object_get(f, "usage"), "last");
             table_add_cell(t, "%s", last[0] ? last : "-");
@@ -169,23 +155,16 @@ static int run_history(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* For editing: the stored definition, not the mix that a rollout serves. Older servers do not know
- * "stable", so it is asked for only when it is needed. */
+/* For editing: the stored definition, not the mix that a rollout serves. */
 static int read_stored(const struct options *o, bool latest, struct arena *arena, json_t **out)
 {
-    int status = EXIT_DONE;
-    *out = NULL;
-    for (int again = 0; !again || (again == 1 && jsonr_get_bool(*out, "staged")); again++) {
-        struct buf path;
-        json_decref(*out);
-        buf_open(&path, arena->alloc);
-        path_of(&path, o, o->args[1], "");
-        path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
-        path_query(&path, "stable", again ? "true" : NULL);
-        status =
-            latest ? door_read_latest(o, &path, out) : door_read(o, "GET", &path, SPAN_NONE, out);
-        buf_close(&path);
-    }
+    struct buf path;
+    buf_open(&path, arena->alloc);
+    path_of(&path, o, o->args[1], "?stable=true");
+    path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
+    int status =
+        latest ? door_read_latest(o, &path, out) : door_read(o, "GET", &path, SPAN_NONE, out);
+    buf_close(&path);
     return status;
 }
 
@@ -222,9 +201,6 @@ static int suggest_definition(const struct options *o, const char *word)
                      environment ? " --environment " : "", environment ? environment : "");
 }
 
-/* How a server before release 0.4 refuses the operations that switch a flag. */
-static const char UNKNOWN_OP[] = "must be set or delete";
-
 static json_t *operation(const struct options *o, const char *op, json_t *value)
 {
     return json_pack("{s:s,s:s,s:s,s:O*}", "op", op, "kind", "flag", "key", o->args[1], "value",
@@ -244,8 +220,9 @@ static void print_done(const struct options *o, const json_t *answer)
            terminal_escape_single_line(o->args[1]), jsonr_get_string(item, "environment"));
 }
 
-/* Takes over `change`. See door_post_expecting for `expected` and `met`. */
-static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
+/* Takes over `change`. With `invalid`, the server's objection to the change sets that instead of
+ * being printed. */
+static int send_change(const struct options *o, json_t *change, bool *invalid)
 {
     struct buf path, body;
     json_t *answer = NULL;
@@ -268,10 +245,10 @@ static int send_change(const struct options *o, json_t *change, const char *expe
     bool has_timeout = o->timeout_given || (o->context && o->context->timeout_ms);
     if (strcmp(o->args[0], "disable") == 0 && !has_timeout)
         waiting.timeout_ms = OVERRIDE_TIMEOUT_MS;
-    *met = false;
-    int status = cli_change_way(o)
-                     ? cli_submit_change(o, &path, buf_all(&body))
-                     : door_post_expecting(&waiting, &path, buf_all(&body), expected, met, &answer);
+    int status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
+                 : invalid ? door_post_expecting(&waiting, &path, buf_all(&body), "/changes/0",
+                                                 invalid, &answer)
+                           : door_read(&waiting, "POST", &path, buf_all(&body), &answer);
     if (status == EXIT_DONE && !jsonr_get_bool(answer, "local_override"))
         cli_print_warning(answer);
     if (status == EXIT_DONE && answer && o->json) {
@@ -292,7 +269,7 @@ static bool try_txn(const struct options *o, const char *op, json_t *value, int 
 {
     bool direct = !cli_change_way(o) && !dry_run_is_active();
     if (!direct)
-        *status = send_change(o, operation(o, op, value), "/changes/0", &direct);
+        *status = send_change(o, operation(o, op, value), &direct);
     return !direct;
 }
 
@@ -404,7 +381,6 @@ static int run_update(const struct options *o)
 {
     const char *share = option_text(o, "percentage");
     char *end;
-    bool older;
     if (o->n_args > 2)
         return cli_error(EXIT_USAGE, "flag set: give a definition or options such as --percentage, "
                                      "not both; separate users with commas");
@@ -416,12 +392,10 @@ static int run_update(const struct options *o)
         json_object_set_new(change, "percentage", json_real(percentage));
     put_list(o, change, "users", "users", "no-users", ',');
     put_list(o, change, "rules", "rule", "no-rules", 0);
-    int status = send_change(o, change, UNKNOWN_OP, &older);
+    int status = send_change(o, change, NULL);
     if (status == EXIT_DONE && !cli_change_way(o))
         cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
-    return older ? cli_error(status, "flag set: these options need a server of release 0.4; give "
-                                     "the whole definition as JSON")
-                 : status;
+    return status;
 }
 
 static int run_set(const struct options *o, struct arena *arena)
@@ -529,52 +503,6 @@ static int64_t own_version(const json_t *flag)
     return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
 }
 
-/* For an older server: writes the flag with the new state, unless it has changed since it was
- * read. */
-static int rewrite_state(const struct options *o, json_t *flag, bool enables, bool *conflict)
-{
-    json_t *definition = json_object_get(flag, "definition");
-    *conflict = false;
-    if (!json_is_object(definition))
-        return cli_error(EXIT_REFUSED,
-                         "flag: its definition is damaged; write it again with confman flag set");
-    if (enables && jsonr_get_bool(definition, "kill"))
-        json_object_del(definition, "kill");
-    if (enables && json_is_false(json_object_get(definition, "enabled")))
-        json_object_set_new(definition, "enabled", json_true());
-    json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
-    json_t *change = operation(o, "set", definition);
-    json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-    return send_change(o, change, enables ? NULL : "another version than if_version", conflict);
-}
-
-/* A conditional write works with every server and for an inherited flag, but a distant client can
- * lose every race. After a conflict the server therefore makes the change, if it can. */
-static int disable_on_older_server(const struct options *o, json_t **flag, struct arena *arena)
-{
-    enum { ATTEMPTS_MAX = 50 };
-    bool again;
-    cli_error(EXIT_DONE, "warning: applications use the fallback in their code, which may be on; "
-                         "the flag can serve its off variant once all members run release 0.4");
-    int status = rewrite_state(o, *flag, false, &again);
-    /* After any refusal, the conditional write either succeeds or reports the reason. */
-    if (again)
-        status = send_change(o, operation(o, "disable", NULL), "", &again);
-    for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++) {
-        json_decref(*flag);
-        status = read_stored(o, true, arena, flag);
-        if (status != EXIT_DONE)
-            return status;
-        status = rewrite_state(o, *flag, false, &again);
-    }
-    if (again)
-        cli_error(status,
-                  "flag %s %s: nothing was written, because another client keeps changing the "
-                  "flag; try again at the leader, or replace the flag with confman flag set",
-                  o->args[0], o->args[1]);
-    return status;
-}
-
 /* A project refuses such a change and lists its environments. To read the flag first would
  * only find that "default" lacks it. */
 static bool lacks_environment(const struct options *o)
@@ -586,12 +514,9 @@ static bool lacks_environment(const struct options *o)
 static int run_disable(const struct options *o, struct arena *arena)
 {
     json_t *flag = NULL;
-    bool older = false;
     int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
     if (status == EXIT_DONE)
-        status = send_change(o, operation(o, "switch_off", NULL), UNKNOWN_OP, &older);
-    if (older)
-        status = disable_on_older_server(o, &flag, arena);
+        status = send_change(o, operation(o, "switch_off", NULL), NULL);
     json_decref(flag);
     return status;
 }
@@ -600,7 +525,6 @@ static int run_disable(const struct options *o, struct arena *arena)
 static int run_enable(const struct options *o, struct arena *arena)
 {
     json_t *flag = NULL;
-    bool older = false, conflict;
     int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
     if (status == EXIT_DONE &&
         cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
@@ -612,10 +536,8 @@ static int run_enable(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE) {
         json_t *change = operation(o, "switch_on", NULL);
         json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status = send_change(o, change, UNKNOWN_OP, &older);
+        status = send_change(o, change, NULL);
     }
-    if (older)
-        status = rewrite_state(o, flag, true, &conflict);
     json_decref(flag);
     return status;
 }

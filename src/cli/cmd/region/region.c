@@ -316,20 +316,6 @@ static int run_share(const struct options *o, struct arena *arena)
     return request_run(o, arena);
 }
 
-/* Runs `region rejoin`. A command usually sends a dry run before it asks for confirmation. This one
- * does not, because older servers reject the dry run of a rejoin after a split between regions. */
-static int run_rejoin(const struct options *o, struct arena *arena)
-{
-    const char *from = option_text(o, "from");
-    int status = EXIT_DONE;
-    if (from && cli_needs_confirmation(o)) {
-        fprintf(stderr, "This will replace the state of this region where it differs from %s\n",
-                terminal_escape_single_line(from));
-        status = cli_prompt_confirmation(o);
-    }
-    return status == EXIT_DONE ? request_run(o, arena) : status;
-}
-
 /* ---- confman region ---- */
 
 static const struct cli_option opt_peer = { "peer", OPTION_TEXT, "HOST:PORT,...",
@@ -505,10 +491,11 @@ static const struct cli_verb region_verbs[] = {
       .text = "correct the timestamps of writes made while this region's clock ran ahead, so "
               "that replication resumes. Set the clock first",
       .would = "give the held writes of this region new timestamps" },
-    { "rejoin", VERB_WRITES, run_rejoin, .method = "POST", .path = "/v1/regions:rejoin?force",
-      .body = "{region=--from}?", .print = print_done, .patient = true, .confirms = true,
+    { "rejoin", VERB_WRITES, .method = "POST", .path = "/v1/regions:rejoin?force",
+      .body = "{region=--from}?", .print = print_done, .patient = true, .destroys_with = "from",
       .expert = true, .text = "bring this region back after a drain, removal or standby",
-      .options = { &opt_rejoin_from, &opt_rejoin_force }, .would = "rejoin the other regions" },
+      .options = { &opt_rejoin_from, &opt_rejoin_force },
+      .would = "rejoin the other regions; --from replaces this region's state where it differs" },
     { 0 },
 };
 

@@ -34,7 +34,7 @@ final class FlagCounts {
         try {
             int status = transport.postToAny("/v1/flag-usage" + options.environmentQuery("?"),
                     Json.object().set("counts", batch), null, transport.timeout()).status();
-            if (status == 200 || status == 404) { // Release 0.3 has no such route.
+            if (status == 200) {
                 batch.properties()
                         .forEach(sent -> of(sent.getKey()).add(-sent.getValue().asLong()));
             }

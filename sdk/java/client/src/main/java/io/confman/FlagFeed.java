@@ -59,17 +59,16 @@ final class FlagFeed {
             }
             receive(subscription.first(), listener);
         } catch (ConfmanException e) {
-            if (!fallsBackToServer(e)) {
-                boolean outage = e.kind() == Kind.UNAVAILABLE;
-                String instead = state.remote() ? "asking the server for each evaluation"
-                        : outage ? fallback : "using their defaults";
-                state = outage ? known : state;
-                subscription.markReported(e);
-                options.report(new ConfmanException(e.kind(), "cannot load the flags: "
-                        + e.getMessage() + "; " + instead));
-            }
+            useServerIfDenied(e);
+            boolean outage = e.kind() == Kind.UNAVAILABLE;
+            String instead = state.remote() ? "asking the server for each evaluation"
+                    : outage ? fallback : "using their defaults";
+            state = outage ? known : state;
+            subscription.markReported(e);
+            options.report(new ConfmanException(e.kind(), "cannot load the flags: "
+                    + e.getMessage() + "; " + instead));
         }
-        subscription.follow(message -> receive(message, listener), this::fallsBackToServer);
+        subscription.follow(message -> receive(message, listener), this::useServerIfDenied);
         Transport.daemon("confman-flag-upkeep", this::keepUp).start();
     }
 
@@ -127,23 +126,17 @@ final class FlagFeed {
         }
     }
 
-    /**
-     * Changes to OFREP if a server is too old or not allowed to send compiled flags. Returns true
-     * for an old server, which is not reported.
-     */
-    private boolean fallsBackToServer(ConfmanException error) {
-        if (error.status() != 400 && error.status() != 403 && error.status() != 404) {
-            return false;
-        }
-        // During a rolling upgrade, the next member may send them.
-        if (!state.remote() && (state.set() == null || subscription.triedAll())) {
+    /** Changes to OFREP if the client may not read the compiled flags. */
+    private void useServerIfDenied(ConfmanException error) {
+        // Another member may still send the flags that are in use.
+        if (error.status() == 403 && !state.remote()
+                && (state.set() == null || subscription.triedAll())) {
             synchronized (kept) {
                 known = new State(null, true);
                 state = known;
                 unsaved = true;
             }
         }
-        return error.status() != 403;
     }
 
     Evaluation evaluate(String flag, Map<String, ?> context) {

@@ -9,7 +9,6 @@ import java.util.Set;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
-import java.util.function.Predicate;
 import java.util.function.Supplier;
 
 /**
@@ -49,7 +48,6 @@ final class Subscription {
         private long reconnectMs;
         private boolean delivered;
         private boolean leaderless;
-        private boolean knowsRestart;
         private String token;
         /** Whether it has replaced a working connection, to use another token. */
         private boolean resumes;
@@ -87,11 +85,11 @@ final class Subscription {
 
     /** Passes all further messages to the handler, on a new thread. */
     void follow(Consumer<JsonNode> handler) {
-        follow(handler, error -> false);
+        follow(handler, error -> { });
     }
 
-    /** Reports only the failures for which {@code handles} returns false. */
-    void follow(Consumer<JsonNode> handler, Predicate<ConfmanException> handles) {
+    /** {@code onFailure} sees each failure before it is reported. */
+    void follow(Consumer<JsonNode> handler, Consumer<ConfmanException> onFailure) {
         if (transport.tokens() != null) {
             Transport.daemon("confman-token", this::followToken).start();
         }
@@ -101,7 +99,8 @@ final class Subscription {
                 try {
                     handler.accept(next());
                 } catch (ConfmanException e) {
-                    if (isClosed() || !handles.test(e)) {
+                    if (!isClosed()) {
+                        onFailure.accept(e);
                         reportOnce(e);
                     }
                 } catch (RuntimeException | Error e) {
@@ -265,8 +264,8 @@ final class Subscription {
         if (response.status() != 200) {
             Transport.Reply reply = transport.read(member, response);
             retryAfterMs = reply.retryAfterMs();
-            boolean old = reply.status() == 400
-                    && reply.body().path("detail").asText().startsWith("unknown query");
+            boolean old = reply.body().path("detail").asText()
+                    .matches("(unknown query parameter|topic must be).*");
             throw old ? tooOld() : reply.error();
         }
         Connection opened = new Connection();
@@ -282,13 +281,11 @@ final class Subscription {
         String detail = message.path("detail").asText();
         switch (type) {
             case "welcome" -> {
-                if (identity != null && !message.path("resolve").asBoolean()
-                        || isFlags() && !message.path("flags").asBoolean()) {
+                if (!message.path("restart").asBoolean()) {
                     throw tooOld();
                 }
                 current.postPath =
                         "/v1/subscribe/" + Identity.encode(message.path("stream").asText());
-                current.knowsRestart = message.path("restart").asBoolean();
                 current.silenceMs = 2 * message.path("ping_ms").asLong(30_000);
                 current.reconnectMs = message.path("reconnect_ms").asLong();
             }
@@ -329,13 +326,9 @@ final class Subscription {
         return wanted.equals("flags");
     }
 
-    /** Another member may be newer, as during a rolling upgrade. */
     private ConfmanException tooOld() {
-        if (isFlags()) {
-            return new ConfmanException(Kind.INVALID, endpoint + " sends no compiled flags", 400);
-        }
-        return new ConfmanException(Kind.UNAVAILABLE, "the server is too old: " + endpoint
-                + " has no resolved subscriptions; upgrade it");
+        return new ConfmanException(Kind.UNAVAILABLE,
+                endpoint + " is older than release 0.4; upgrade it");
     }
 
     /**
@@ -380,10 +373,7 @@ final class Subscription {
         Connection current = connection;
         try {
             if (current != null && !isClosed()) {
-                // An older server gets no acknowledgement, so that its rollouts wait too.
-                if (current.knowsRestart || !message.has("restart")) {
-                    post(current, message).orThrow();
-                }
+                post(current, message).orThrow();
                 recovered();
             }
         } catch (ConfmanException e) {

@@ -3,7 +3,7 @@ package io.confman;
 import com.fasterxml.jackson.databind.JsonNode;
 import io.confman.ConfmanException.Kind;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
+import java.nio.charset.CharacterCodingException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Base64;
@@ -53,9 +53,9 @@ final class TokenSource {
 
     private static String read(Path file) {
         try {
-            byte[] bytes = Files.readAllBytes(file);
-            boolean wide = bytes.length > 1 && bytes[0] + bytes[1] == -3; // FF FE or FE FF
-            return new String(bytes, wide ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8);
+            return Files.readString(file);
+        } catch (CharacterCodingException e) {
+            throw Options.invalid("token-file", "names a file that is not UTF-8; save it as UTF-8");
         } catch (IOException e) {
             throw Options.invalid("token-file", "names a file that cannot be read: " + e);
         }

@@ -2,6 +2,7 @@ package io.confman;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.sun.net.httpserver.HttpExchange;
@@ -26,10 +27,10 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(300)
 class FeedsTest {
     private final BlockingQueue<String> refusals = new LinkedBlockingQueue<>();
-    private final BlockingQueue<String> acknowledged = new LinkedBlockingQueue<>();
     private final BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
     private final Map<String, OutputStream> streams = new ConcurrentHashMap<>();
     private volatile String firstValue = "b";
+    private volatile String welcome = "{'type':'welcome','restart':true}";
     private HttpServer server;
     private Options options;
 
@@ -51,20 +52,19 @@ class FeedsTest {
         if (exchange.getRequestMethod().equals("POST")) {
             JsonNode message = Json.parse(exchange.getRequestBody().readAllBytes());
             message.findValuesAsText("error").forEach(refusals::add);
-            message.findValuesAsText("revision").forEach(acknowledged::add);
             exchange.sendResponseHeaders(204, -1);
             exchange.close();
         } else if (exchange.getRequestURI().getQuery().contains("topic=services")) {
             exchange.sendResponseHeaders(200, 0);
             streams.put("web", exchange.getResponseBody());
-            send("web", "{'type':'welcome'}");
+            send("web", "{'type':'welcome','restart':true}");
             send("web", "{'type':'services','full':true}");
         } else {
             boolean shared = exchange.getRequestURI().getQuery().contains("prefix=shared/");
             String prefix = shared ? "shared/" : "app/";
             exchange.sendResponseHeaders(200, 0);
             streams.put(prefix, exchange.getResponseBody());
-            send(prefix, "{'type':'welcome','resolve':true}");
+            send(prefix, welcome);
             sendSecret(prefix, 1, shared ? "a-b-c" : firstValue);
         }
     }
@@ -81,17 +81,15 @@ class FeedsTest {
     }
 
     @Test
-    void anOlderServerGetsNoAcknowledgementIfARestartIsNeeded() throws Exception {
-        try (Confman confman = new Confman(options)) {
-            ConfigFeed feed = confman.feed("app/");
-            feed.open();
-            feed.start(view -> {
-                throw new RestartNeeded();
-            });
-            sendSecret("app/", 2, "c");
-            sendSecret("app/", 3, "b");
-            assertEquals("a restart is needed to apply app/key", errors.take().getMessage());
-            assertEquals("1 3", acknowledged.take() + " " + acknowledged.take());
+    void aServerThatIsTooOldIsReported() throws InterruptedException {
+        welcome = "{'type':'welcome'}";
+        Subscription subscription = new Subscription(new Transport(options), options, null, "view",
+                "app/", () -> "prefix=app/");
+        subscription.follow(message -> { });
+        try {
+            assertTrue(errors.take().getMessage().contains("is older than release 0.4"));
+        } finally {
+            subscription.close();
         }
     }
 

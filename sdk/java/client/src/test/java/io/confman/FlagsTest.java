@@ -106,7 +106,7 @@ class FlagsTest {
         CompletableFuture<Void> resumed = new CompletableFuture<>();
         try (Confman confman = new Confman(options((uri, body) -> {
             if (body == null || !uri.getPath().startsWith("/ofrep/")) {
-                return answer(404, "{}");
+                return answer(403, "{}");
             }
             if (Thread.currentThread() != application) {
                 resumed.join();
@@ -170,9 +170,9 @@ class FlagsTest {
     }
 
     @Test
-    void theResultsOfAnOldServerSurviveARestart(@TempDir Path folder) throws IOException {
+    void theServersResultsSurviveARestart(@TempDir Path folder) throws IOException {
         Path cache = folder.resolve("cache");
-        try (Confman confman = new Confman(options((uri, body) -> body == null ? answer(400, "{}")
+        try (Confman confman = new Confman(options((uri, body) -> body == null ? answer(403, "{}")
                 : answer(200, "{'value':true,'reason':'SPLIT'}")).cacheFile(cache))) {
             assertEquals(Source.SERVER, confman.flags().evaluate("f", ANN).source());
         }

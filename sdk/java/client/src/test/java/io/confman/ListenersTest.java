@@ -52,7 +52,7 @@ class ListenersTest {
         } else {
             exchange.sendResponseHeaders(200, 0);
             events = exchange.getResponseBody();
-            send("{\"type\":\"welcome\",\"resolve\":true}");
+            send("{\"type\":\"welcome\",\"restart\":true}");
             send(view(2));
         }
     }

@@ -65,16 +65,17 @@ class TokenSourceTest {
     }
 
     @Test
-    void aFileMayBeSavedInAnyWay(@TempDir Path folder) throws IOException {
+    void aFileIsUtf8(@TempDir Path folder) throws IOException {
         Path file = folder.resolve("token");
         Options options = Options.from(name -> null).tokenFile(file);
         for (byte[] bytes : List.of("cmk_shop--prod_x".getBytes(UTF_8),
-                "\uFEFFcmk_shop--prod_x\r\n".getBytes(UTF_8),
-                "cmk_shop--prod_x\n".getBytes(UTF_16))) {
+                "\uFEFFcmk_shop--prod_x\r\n".getBytes(UTF_8))) {
             Files.write(file, bytes);
             assertEquals("cmk_shop--prod_x", TokenSource.of(options).current());
             assertEquals("key:shop--prod", new Transport(options).environmentName());
         }
+        Files.writeString(file, "cmk_shop--prod_x", UTF_16);
+        assertFails("is not UTF-8", () -> TokenSource.of(options).current());
         assertFails("cannot be combined", () ->
                 new Confman(Options.from(Map.of("token", "hunter2", "token-file", "f")::get)));
     }

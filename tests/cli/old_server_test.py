@@ -1,0 +1,66 @@
+"""The command line and libconfman say that a server is too old for them."""
+import contextlib
+import re
+import selectors
+import socket
+import socketserver
+import subprocess
+import threading
+from collections.abc import Iterator
+
+import pytest
+
+from lib.node import Node, confman_bin, target
+
+pytestmark = pytest.mark.skipif(target() != "confman", reason="etcd is not confman")
+TOO_OLD = "the server is older than release 0.4; upgrade it"
+
+
+def as_of_0_3(data: bytes) -> bytes:
+    """Keeps the length, so that the frames of HTTP/2 stay valid."""
+    data = re.sub(rb'"confman":"\d\.\d', b'"confman":"0.1', data)
+    return data.replace(b'"restart":true', b'"ignored":true')
+
+
+@pytest.fixture
+def node() -> Iterator[Node]:
+    with Node() as started:
+        yield started
+
+
+@pytest.fixture
+def old_endpoint(node: Node) -> Iterator[str]:
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with (socket.create_connection(("127.0.0.1", node.port)) as server,
+                  selectors.DefaultSelector() as both, contextlib.suppress(OSError)):
+                both.register(server, selectors.EVENT_READ, (server, self.request))
+                both.register(self.request, selectors.EVENT_READ, (self.request, server))
+                while True:
+                    for source, other in (key.data for key, _ in both.select()):
+                        if not (data := source.recv(1 << 20)):
+                            return
+                        other.sendall(as_of_0_3(data))
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, args=(0.01,)).start()
+        yield "127.0.0.1:%d" % relay.server_address[1]
+        relay.shutdown()
+
+
+def test_a_request_that_is_not_understood_names_the_old_server(node: Node,
+                                                               old_endpoint: str) -> None:
+    for endpoint in node.endpoint, old_endpoint:
+        done = subprocess.run([confman_bin(), "timeline", "--since", "never", "--endpoint",
+                               endpoint], capture_output=True, text=True)
+        assert done.returncode == 1
+        assert (TOO_OLD in done.stderr) == (endpoint == old_endpoint), done.stderr
+
+
+def test_a_subscription_is_refused(old_endpoint: str) -> None:
+    with subprocess.Popen([confman_bin(), "run", "--prefix", "", "--endpoint", old_endpoint, "--",
+                           "sleep", "600"], stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert any(TOO_OLD in line for line in process.stderr)
+        finally:
+            process.terminate()
