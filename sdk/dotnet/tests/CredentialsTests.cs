@@ -49,8 +49,7 @@ internal static class CredentialsTests
         string path = server.PathOf("token");
         await File.WriteAllTextAsync(path, "old\r\n", Encoding.Unicode);
         await Throws<ConfmanException>(
-            () => Task.FromResult(server.Connect(options => options.TokenFile = path)),
-            "is not UTF-8");
+            () => server.Connect(options => options.TokenFile = path), "is not UTF-8");
         await File.WriteAllTextAsync(path, "old\r\n", Encoding.UTF8);
         await using var client = server.Connect(options => options.TokenFile = path);
         server.Script = _ => server.Requests.Last().Header == "Bearer old" ? (401, new { }) : null;

@@ -200,9 +200,9 @@ test("a script that never closes its client exits, and its evaluations count", a
       .then((flags) => flags.getBooleanValue("a", false)).then(console.log);`, endpoint],
   { cwd: `${__dirname}/..` })).stdout;
   const current = await flagServer(t, { flags: [fixed("a", true)] });
-  const old = await flagServer(t, { refusal: OLD });
+  const denying = await flagServer(t, { refusal: DENIED });
   assert.match(await run(current.endpoint, 60000), /true/);
   assert.deepEqual(current.posts, [["/v1/flag-usage", { counts: { a: 1 } }]]);
-  assert.match(await run(old.endpoint, 60000), /true/);
+  assert.match(await run(denying.endpoint, 60000), /true/);
   assert.match(await run(`unix:${folder(t)}/none`, 1), /false/);
 });

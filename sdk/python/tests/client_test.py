@@ -49,7 +49,7 @@ class ConfigTest(Case):
         self.assertEqual(repr(seen), "[{'n': 1}, {'n': True}]")
 
     def test_reconnects_and_says_what_it_runs(self):
-        self.serve(307, [{**WELCOME, "resolve": False}], [WELCOME, {"type": "goodbye"}],
+        self.serve(307, [{**WELCOME, "restart": False}], [WELCOME, {"type": "goodbye"}],
                    [WELCOME, view(1, n=1), {"type": "error", "detail": "sealed"}],
                    [{**WELCOME, "ping_ms": 10}], [WELCOME, view(2, m=2)])
         with mock.patch("random.uniform", return_value=0):

@@ -121,9 +121,8 @@ class FlagsTest(Case):
 
     def test_server_that_is_too_old_is_reported(self):
         self.server.refusal = b'{"detail": "topic must be drafts, deliveries or services"}'
-        self.serve(401)
-        loaded = self.client.flags(on_error=self.errors.put)
-        self.serve(400)
+        self.serve(*[400] * 100)
+        loaded = self.enterContext(confman.Client(timeout=1)).flags(on_error=self.errors.put)
         while "is older than release 0.4" not in str(self.errors.get(timeout=SECONDS)):
             pass
         self.assertEqual(loaded.evaluate("a").error_code, "PROVIDER_NOT_READY")
