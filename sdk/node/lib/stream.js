@@ -178,6 +178,7 @@ class Stream {
     const { refused } = this.subscriber;
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
+    const invalid = statusOf(error) === 400 || codeOf(error) === "unknown_environment";
     // A member without a leader may be the only one that answers.
     if (codeOf(error) !== "no_leader" && !(refused && denied)) cluster.avoid(endpoint);
     if (denied && inStream && (cluster.settings.user || cluster.tokens || refused) &&
@@ -185,7 +186,7 @@ class Stream {
       outage.retried = true;
       return backoff(1); // the credentials may have changed, which Cluster.send handles
     }
-    if (refused && (denied || statusOf(error) === 400)) {
+    if (refused && (denied || invalid)) {
       await refused(error, true);
       this.settle();
       Object.assign(outage, { failures: 0, causes: new Map() });
@@ -204,7 +205,7 @@ class Stream {
       const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject()}`, error);
       this.settle(failure);
       this.reportOnce(messageOf(error), failure);
-    } else if (!this.started && statusOf(error) === 400) {
+    } else if (!this.started && invalid) {
       this.settle(wrap(`${endpoint.name} refused the subscription`, error));
     } else if (!this.started) {
       // The start fails when every endpoint has been tried and the time is over.
