@@ -118,7 +118,8 @@ const char *contexts_current_name(const struct contexts *c)
     return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));
 }
 
-/* Earlier releases stored a whole number of seconds as "timeout". */
+/* Reads a context's timeout. A whole number of seconds is stored as "timeout", and any other
+ * duration as "timeout_ms". */
 static int64_t read_timeout_ms(const json_t *stored)
 {
     int64_t seconds = jsonr_get_integer(stored, "timeout");
@@ -187,8 +188,10 @@ bool contexts_put(struct contexts *c, const struct context *context)
         if (text && json_object_set_new(stored, texts[i].name, json_string(text)) != 0)
             ok = false;
     }
-    if (context->timeout_ms)
+    if (context->timeout_ms % 1000)
         json_object_set_new(stored, "timeout_ms", json_integer(context->timeout_ms));
+    else if (context->timeout_ms)
+        json_object_set_new(stored, "timeout", json_integer(context->timeout_ms / 1000));
     if (context->insecure_skip_verify)
         json_object_set_new(stored, "insecure_skip_tls_verify", json_true());
     set_extra(c, "renewable", context->name, context->login_is_renewable ? context->token : NULL);

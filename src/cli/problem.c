@@ -5,6 +5,7 @@
 #include "cli/client.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/output.h"
 #include "cli/refusal.h"
 
 static const char *expected_text;

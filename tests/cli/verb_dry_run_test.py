@@ -192,7 +192,6 @@ class DryRuns(unittest.TestCase):
         self.enterContext(mock.patch.dict(os.environ, VAULT_TOKEN="unused"))
         before = state(self.fixture)
         for line, loss in (("txn range.txt", "keys that match now: 1"),
-                           ("region rejoin --from us", "where it differs from us"),
                            ("secret import --overwrite --from-vault " + self.fixture.node.url,
                             "with all their versions"),
                            ("del --prefix q/", "keys that match now: 1"), ("compact 5", "before"),

@@ -34,6 +34,7 @@ CASES = {
     **{("flag set", option): ("flag set h --percentage 1", None)
        for option in ("percentage", "users", "rule", "no-users", "no-rules")},
     ("rollout start", "draft"): ("rollout start", None),
+    ("rollout status", "limit"): ("rollout status", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
     ("rollout start", "min"): ("rollout start k 4 --query up --max 9", None),
     ("rollout start", "max"): ("rollout start k 4 --query up --min 1", None),
