@@ -2,14 +2,11 @@
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
-#include "base/text.h"
+#include "wire/text/text.h"
 
 static const char *take_token(struct span text, char *out)
 {
-    if (!utf8_valid(text))
-        return "it is not UTF-8; save it as UTF-8";
-    if (span_starts(text, SPAN("\xef\xbb\xbf")))
-        text = span_from(text, 3);
+    text = text_without_mark(text);
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);
     while (text.len && text.data[text.len - 1] <= ' ')
@@ -18,7 +15,7 @@ static const char *take_token(struct span text, char *out)
         return "it is empty";
     for (size_t i = 0; i < text.len; i++)
         if (text.data[i] <= ' ' || text.data[i] > '~')
-            return "it must hold one token, on one line";
+            return "it must hold one token, on one line, in UTF-8";
     memcpy(out, text.data, text.len);
     out[text.len] = 0;
     return NULL;
