@@ -16,8 +16,8 @@
  * exits with it. */
 enum { EXIT_DRY_RUN = 64 };
 
-/* The path prefix that requests a dry run. Servers support it from cluster version 12 on; older
- * ones reject such a path. */
+/* The path prefix that requests a dry run. A server without dry runs, such as etcd, rejects
+ * such a path. */
 #define DRY_RUN_PATH_PREFIX "/dry-run"
 
 /* Runs the subcommand, as a dry run or after a confirmation if one is needed. Returns the exit
@@ -29,7 +29,7 @@ bool dry_run_is_active(void);
 
 enum dry_run_action {
     DRY_RUN_SEND,   /* no dry run is active, or the request changes nothing */
-    DRY_RUN_QUERY,  /* add ?dry_run=true, which every release honors on this route */
+    DRY_RUN_QUERY,  /* add ?dry_run=true */
     DRY_RUN_PREFIX, /* put DRY_RUN_PATH_PREFIX before the path */
 };
 enum dry_run_action dry_run_classify_http(const char *method, const char *path, struct span body);

@@ -453,19 +453,18 @@ static void record_stream_progress(struct confman *c, int64_t revision)
                 see(copy, kind, revision);
 }
 
-/* Returns NULL, or why the stream cannot go on. */
-static const char *take_line(struct confman *c, struct span line, struct arena *arena)
+static bool take_line(struct confman *c, struct span line, struct arena *arena)
 {
-    static const char malformed[] = "the stream of changes is malformed";
     struct told t;
     if (!span_starts(line, SPAN("data: ")))
-        return NULL; /* its name stands in it, too */
+        return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line)
-                   ? NULL
-                   : malformed;
-    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "restart"))
-        return "the server is older than release 0.4; upgrade it";
+        return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line);
+    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "restart")) {
+        error_set(&c->watch->error, CONFMAN_INVALID,
+                  "the server is older than release 0.4; upgrade it");
+        return false;
+    }
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
@@ -478,9 +477,8 @@ static const char *take_line(struct confman *c, struct span line, struct arena *
     if (t.kind == TOLD_PROGRESS && !t.has_id)
         record_stream_progress(c, t.revision);
     struct confman_copy *copy = t.has_id ? copy_of(c, t.id) : NULL;
-    bool sane = copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
-                     : !t.has_id || service_on_stream_message(c, &t, arena);
-    return sane ? NULL : malformed;
+    return copy ? take_of_copy(copy, (int)(t.id % OF_KINDS), &t, arena)
+                : !t.has_id || service_on_stream_message(c, &t, arena);
 }
 
 /* What is too much for one message is read by pages. */
@@ -495,11 +493,11 @@ static void on_data(struct confman *c, struct rpc *call)
 {
     struct arena arena;
     size_t from = 0;
-    const char *fault = NULL;
+    bool sane = true;
     if (call->http != 200)
         return; /* why stands in it, whole at the end */
     arena_open(&arena, &c->alloc);
-    while (!fault) {
+    while (sane) {
         const uint8_t *start = call->in.data + c->looked_at;
         const uint8_t *end = memchr(start, '\n', call->in.len - c->looked_at);
         if (!end)
@@ -511,13 +509,14 @@ static void on_data(struct confman *c, struct rpc *call)
             !resolved_view_on_oversized(c, line))
             skip(c);
         else
-            fault = take_line(c, line, &arena);
+            sane = take_line(c, line, &arena);
     }
     arena_close(&arena);
     buf_consume(&call->in, from);
     c->looked_at = call->in.len;
-    if (fault && call->h2) {
-        error_set(&call->error, CONFMAN_PROTOCOL, "%s", fault);
+    if (!sane && call->h2) {
+        if (call->error.code == CONFMAN_OK)
+            error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes is malformed");
         h2_reset(call->h2, H2_CANCEL);
     }
 }

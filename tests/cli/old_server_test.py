@@ -57,10 +57,7 @@ def test_a_request_that_is_not_understood_names_the_old_server(node: Node,
         assert (TOO_OLD in done.stderr) == (endpoint == old_endpoint), done.stderr
 
 
-def test_a_subscription_is_refused(old_endpoint: str) -> None:
-    with subprocess.Popen([confman_bin(), "run", "--prefix", "", "--endpoint", old_endpoint, "--",
-                           "sleep", "600"], stderr=subprocess.PIPE, text=True) as process:
-        try:
-            assert any(TOO_OLD in line for line in process.stderr)
-        finally:
-            process.terminate()
+def test_a_subscription_names_the_old_server(old_endpoint: str) -> None:
+    done = subprocess.run([confman_bin(), "run", "--prefix", "", "--endpoint", old_endpoint,
+                           "--timeout", "60", "--", "true"], capture_output=True, text=True)
+    assert TOO_OLD in done.stderr

@@ -5,6 +5,7 @@
 #include "cli/cmd/cmd.h"
 #include "cli/connection.h"
 #include "cli/contexts.h"
+#include "cli/door.h"
 #include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -36,6 +37,23 @@ static const json_t *method_of(const json_t *ways, const char *type)
             return one;
     }
     return NULL;
+}
+
+/* A member that has just started may not know the issuer's login page yet. The start of a browser's
+ * login waits until it does. */
+static int read_login_methods(const struct options *o, json_t **out)
+{
+    int status = ask(o, "GET", "/v1/login", out);
+    const json_t *oidc = method_of(*out, "oidc");
+    if (!oidc || json_object_get(oidc, "login_url"))
+        return status;
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/login/oidc");
+    json_decref(door_try(o, "GET", &path, SPAN_NONE));
+    buf_close(&path);
+    json_decref(*out);
+    return ask(o, "GET", "/v1/login", out);
 }
 
 static int login_by_password(const struct options *o, struct arena *arena, struct span *token)
@@ -72,7 +90,7 @@ static int run_login(const struct options *o, struct arena *arena)
     if (user.user) {
         status = login_by_password(&user, arena, &token);
     } else {
-        status = ask(&nobody, "GET", "/v1/login", &ways);
+        status = read_login_methods(&nobody, &ways);
         const json_t *oidc = method_of(ways, "oidc");
         if (status == EXIT_DONE && !oidc)
             status = cli_error(
