@@ -1,5 +1,6 @@
-"""The command line and libconfman say that a server is too old for them."""
+"""The command line and libconfman with servers of earlier releases."""
 import contextlib
+import pathlib
 import re
 import selectors
 import socket
@@ -10,7 +11,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from lib.node import Node, confman_bin, target
+from lib.node import Node, confman_bin, target, wait_until
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="etcd is not confman")
 TOO_OLD = "the server is older than release 0.4; upgrade it"
@@ -19,12 +20,14 @@ TOO_OLD = "the server is older than release 0.4; upgrade it"
 def as_of_0_3(data: bytes) -> bytes:
     """Keeps the length, so that the frames of HTTP/2 stay valid."""
     data = re.sub(rb'"confman":"\d\.\d', b'"confman":"0.1', data)
-    return data.replace(b'"restart":true', b'"ignored":true')
+    for known in b'"restart":', b"retype=", b"partial=":
+        data = data.replace(known, known.upper())
+    return data
 
 
 @pytest.fixture
-def node() -> Iterator[Node]:
-    with Node() as started:
+def node(tmp_path: pathlib.Path) -> Iterator[Node]:
+    with Node(args=["--audit-log", str(tmp_path / "audit.log")]) as started:
         yield started
 
 
@@ -61,3 +64,21 @@ def test_a_subscription_names_the_old_server(old_endpoint: str) -> None:
     done = subprocess.run([confman_bin(), "run", "--prefix", "", "--endpoint", old_endpoint,
                            "--timeout", "60", "--", "true"], capture_output=True, text=True)
     assert TOO_OLD in done.stderr
+
+
+def test_spring_is_imported_without_a_parameter_that_0_4_lacks(node: Node, old_endpoint: str,
+                                                               tmp_path: pathlib.Path) -> None:
+    (tmp_path / "shop.yml").write_text("pool: 5\n", encoding="ascii")
+    done = subprocess.run([confman_bin(), "import", "spring", tmp_path, "--endpoint", old_endpoint],
+                          capture_output=True, text=True)
+    assert (done.returncode, "unknown query" in done.stderr) == (0, False), done.stderr
+    assert node.cli.must("config", "get", "shop/pool") == "5\n"
+
+
+def test_a_member_of_0_4_gives_its_own_audit_log(node: Node, old_endpoint: str) -> None:
+    node.cli.must("config", "set", "shop/pool", "5")
+    wait_until(lambda: node.cli.must("audit", "shop/"), 60, "the record is written")
+    done = subprocess.run([confman_bin(), "audit", "shop/", "--endpoint", old_endpoint],
+                          capture_output=True, text=True)
+    assert (done.returncode, "shop/pool" in done.stdout) == (3, True), done.stderr
+    assert "only its own log" in done.stderr

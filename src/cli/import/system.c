@@ -33,7 +33,7 @@ enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 /* With --follow, every COMPARE_EVERY-th pass sends all data, even what is unchanged at the source.
  * That finds edits that were made in confman, and with --overwrite reverts them. */
 enum { COMPARE_EVERY = 5 };
-enum { DRY = 1, REPLACE = 2, SHOW = 4 };
+enum { DRY = 1, REPLACE = 2, SHOW = 4, NO_RETYPE = 8 };
 
 static const struct kind {
     const char *name, *scheme, *example;
@@ -157,7 +157,8 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
     path_query(&path, "keep", how & REPLACE && must_keep_labels(m) ? LABEL_MARK : NULL);
     /* Spring's profiles override values whatever their types. */
-    path_query(&path, "retype", m->kind->read == import_read_spring_cloud_config ? "true" : NULL);
+    bool retypes = m->kind->read == import_read_spring_cloud_config && !(how & NO_RETYPE);
+    path_query(&path, "retype", retypes ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
     if (how & DRY && json_object_get(m->missing, environment_of(id)))
         path_query(&path, "new_environment", "true");
@@ -166,8 +167,11 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     buf_text(&body, flags ? "{\"flags\":" : "");
     import_encode_values_as_json(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
+    cli_suppress_http_errors_containing(retypes ? "unknown query parameter" : NULL);
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
                             : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
+    if (cli_suppress_http_errors_containing(NULL)) /* A member of 0.4 does not compare types. */
+        status = send_unit(m, id, how | NO_RETYPE, changed);
     *changed += jsonr_get_integer(answer, "changed");
     if (json_object_get(m->owned, id)) {
         m->added += jsonr_get_integer(answer, "added");
@@ -195,13 +199,11 @@ static int name_environment(const char *id, int status)
 
 static int spare_edits(struct import_state *m, const char *id, bool deletes)
 {
-    bool has_labels =
-        m->kind->read == import_read_spring_cloud_config && !(m->below && m->below[0]);
     struct import_target target = { .environment = environment_of(id),
                                     .below = m->below ? m->below : "",
                                     .reason = arena_format(&m->h.arena, "import %s", m->kind->name),
                                     .deletes = deletes,
-                                    .keep = has_labels ? LABEL_MARK : NULL };
+                                    .keep = must_keep_labels(m) ? LABEL_MARK : NULL };
     if (has_flags(id) || option_flag(m->o, "overwrite"))
         return EXIT_DONE;
     return name_environment(

@@ -1,6 +1,7 @@
 /* `confman audit`: searches the audit logs of all members, newest first. */
 #include <string.h>
 #include "base/format.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -10,12 +11,13 @@
 #include "cli/cmd/moment.h"
 #include "io/terminal/terminal.h"
 
-static void path_of(const struct options *o, struct buf *path, struct arena *arena)
+static void path_of(const struct options *o, const char *route, struct buf *path,
+                    struct arena *arena)
 {
-    buf_text(path, "/v1/audit");
+    buf_reset(path);
+    buf_text(path, route);
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "project", o->project);
-    path_query(path, "partial", "true");
     path_query(path, "brief", option_flag(o, "steps") ? NULL : "true");
     path_query(path, "previews", option_flag(o, "previews") ? "true" : NULL);
     path_query(path, "user", option_text(o, "by"));
@@ -91,9 +93,17 @@ static int run_audit(const struct options *o, struct arena *arena)
     json_t *answer = NULL, *m;
     size_t i;
     buf_open(&path, arena->alloc);
-    path_of(o, &path, arena);
+    path_of(o, "/v1/audit?partial=true", &path, arena);
     patient.patient = true; /* The server waits for the other members. */
+    cli_suppress_http_errors_containing("unknown query parameter");
     int status = door_read(&patient, "GET", &path, SPAN_NONE, &answer);
+    if (cli_suppress_http_errors_containing(NULL)) {
+        path_of(o, "/v1/audit", &path, arena);
+        status = door_read(o, "GET", &path, SPAN_NONE, &answer);
+        if (status == EXIT_DONE)
+            status = cli_error(EXIT_UNREACHABLE, "audit: this member has searched only its own "
+                                                 "log, because it is older than release 0.5");
+    }
     buf_close(&path);
     print_records(o, json_object_get(answer, "items"), arena);
     if (json_object_get(answer, "next_until"))
