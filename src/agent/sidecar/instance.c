@@ -1,6 +1,5 @@
 /* Maintains the sidecar's instance in the service registry: health checks, registration and
  * heartbeats. */
-#include <stdlib.h>
 #include "agent/sidecar/sidecar.h"
 #include "base/text.h"
 #include "cli/client.h"
@@ -8,6 +7,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/tcp/tcp.h"
+#include "wire/http1/response.h"
 
 enum {
     CHECK_MS = 1000,
@@ -19,18 +19,18 @@ enum {
     ANSWER_MAX = 64 << 20
 };
 
-/* Decodes a chunked response body, as sent by Envoy's admin interface. */
-static void read_chunked_body(const struct buf *answer, struct buf *body)
+static int read_response(int fd, struct buf *in, struct buf *body)
 {
-    const char *at = strstr((const char *)answer->data, "\r\n\r\n");
-    const char *end = (const char *)answer->data + answer->len;
-    for (char *data; at;) {
-        long size = strtol(at, &data, 16);
-        if (size <= 0 || size > end - data - 2)
-            return;
-        buf_put(body, data + 2, (size_t)size);
-        at = data + 2 + size;
-    }
+    struct http1_response r;
+    enum http1_progress p;
+    do {
+        long n = tcp_read(fd, buf_room(in, READ_BYTES), READ_BYTES);
+        in->len += n > 0 ? (size_t)n : 0;
+        p = http1_read_response(in, n <= 0 || in->len >= ANSWER_MAX, false, &r);
+    } while (p == HTTP1_INCOMPLETE && (body || !r.head_complete));
+    if (body && p == HTTP1_COMPLETE && r.status == 200)
+        buf_span(body, r.body);
+    return r.head_complete ? r.status : 0;
 }
 
 int sidecar_send_http(const char *address, const char *method, const char *path,
@@ -39,26 +39,20 @@ int sidecar_send_http(const char *address, const char *method, const char *path,
     struct tcp_address a;
     struct buf b;
     char why[TCP_WHY_MAX];
-    int fd, status = method ? 0 : 200;
-    size_t code_at = strlen("HTTP/1.1 "), enough = response_body ? ANSWER_MAX : code_at + 3;
+    int fd, status = 200;
     if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_connect(&a, HTTP_MS, &fd, why) != ERR_OK)
         return 0;
-    buf_open(&b, &cli_heap);
-    if (method)
+    if (method) {
+        buf_open(&b, &cli_heap);
         buf_format(
             &b,
             "%s %s HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
             method, path);
-    long n = method ? tcp_write(fd, buf_all(&b)) : 0;
-    buf_reset(&b);
-    while (n > 0 && b.len < enough && (n = tcp_read(fd, buf_room(&b, READ_BYTES), READ_BYTES)) > 0)
-        b.len += (size_t)n;
-    *buf_room(&b, 1) = 0;
-    if (b.len > code_at && span_starts(buf_all(&b), SPAN("HTTP/1.")))
-        status = atoi((const char *)b.data + code_at);
-    if (response_body && status == 200)
-        read_chunked_body(&b, response_body);
-    buf_close(&b);
+        bool sent = tcp_write(fd, buf_all(&b)) > 0;
+        buf_reset(&b);
+        status = sent ? read_response(fd, &b, response_body) : 0;
+        buf_close(&b);
+    }
     tcp_close(fd);
     return status;
 }

@@ -2,12 +2,14 @@
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 #include "base/text.h"
+#include "wire/http1/response.h"
 
 struct probe_exchange {
     struct alloc *alloc;
     const struct probe_target *target;
     const struct probe_options *words;
     struct buf in;
+    struct http1_response response; /* for an HTTP check; points into `in` */
     struct probe_grpc *rpc; /* NULL unless this is a gRPC check */
     size_t looked;          /* for an HTTP/2 ping: bytes of `in` already parsed */
     bool decided, passes;
@@ -41,6 +43,19 @@ static void read_ping(struct probe_exchange *t)
         t->decided = t->decided || t->passes || head[3] == FRAME_GOAWAY;
         t->looked += FRAME_HEAD + len;
     }
+}
+
+/* ---- HTTP/1 ---- */
+
+static void read_response(struct probe_exchange *t, bool ended)
+{
+    t->decided = http1_read_response(&t->in, ended, span_is(t->words->method, "HEAD"),
+                                     &t->response) != HTTP1_INCOMPLETE;
+}
+
+static bool is_redirect(int status)
+{
+    return (status >= 301 && status <= 303) || status == 307 || status == 308;
 }
 
 /* ---- the exchange ---- */
@@ -84,21 +99,22 @@ bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, boo
     }
     size_t available = PROBE_ANSWER_MAX - exchange->in.len;
     buf_put(&exchange->in, in.data, in.len < available ? in.len : available);
+    ended = ended || exchange->in.len == PROBE_ANSWER_MAX;
     if (exchange->target->kind == PROBE_UDP)
         exchange->decided = exchange->passes = true;
     else if (exchange->target->kind == PROBE_H2PING)
         read_ping(exchange);
     else
-        exchange->decided = probe_http_response_is_complete(
-            buf_all(&exchange->in), span_is(exchange->words->method, "HEAD"));
-    exchange->decided = exchange->decided || ended || exchange->in.len == PROBE_ANSWER_MAX;
+        read_response(exchange, ended);
+    exchange->decided = exchange->decided || ended;
     return exchange->decided;
 }
 
 bool probe_exchange_accept_partial_response(struct probe_exchange *exchange)
 {
-    exchange->decided = exchange->target->kind == PROBE_HTTP &&
-                        probe_http_has_final_response_headers(buf_all(&exchange->in));
+    const struct http1_response *r = &exchange->response;
+    if (!exchange->decided && r->head_complete && !is_redirect(r->status))
+        read_response(exchange, true);
     return exchange->decided;
 }
 
@@ -118,24 +134,23 @@ static struct span keep_end(struct span text, size_t max)
 static enum probe_verdict evaluate_http(struct probe_exchange *t, struct buf *output,
                                         struct probe_redirect *redirect)
 {
-    struct span status;
-    struct buf body;
-    buf_open(&body, t->alloc);
-    enum probe_verdict v =
-        probe_http_evaluate(buf_all(&t->in), &status, &redirect->location, &body);
-    if (status.len && t->words->status_only) {
-        buf_span(output, status);
-        buf_text(output, " " PROBE_WITHHELD);
-    } else if (status.len) {
-        buf_span(output, status);
-        buf_text(output, " Output: ");
-        buf_span(output, keep_end(buf_all(&body), t->words->output_max));
-    } else {
+    const struct http1_response *r = &t->response;
+    bool cut_off = !r->head_complete && t->in.len < PROBE_ANSWER_MAX;
+    if (!r->status_text.len) {
         buf_text(output, "the response is not HTTP");
+        return PROBE_FAILS;
     }
-    redirect->keeps_method = span_starts(status, SPAN("307")) || span_starts(status, SPAN("308"));
-    buf_close(&body);
-    return v;
+    buf_span(output, r->status_text);
+    buf_text(output, t->words->status_only ? " " PROBE_WITHHELD : " Output: ");
+    if (!t->words->status_only)
+        buf_span(output, keep_end(cut_off ? SPAN("the headers are incomplete") : r->body,
+                                  t->words->output_max));
+    if (cut_off)
+        return PROBE_FAILS;
+    if (is_redirect(r->status))
+        *redirect = (struct probe_redirect){ .location = http1_response_header(r, "location"),
+                                             .keeps_method = r->status >= 307 };
+    return r->status / 100 == 2 ? PROBE_PASSES : r->status == 429 ? PROBE_WARNS : PROBE_FAILS;
 }
 
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, struct buf *output,

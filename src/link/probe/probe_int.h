@@ -8,17 +8,6 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
                               struct buf *out);
 /* True if the line "Name: value" has this name, in any letter case. */
 bool probe_header_has_name(struct span header, const char *name);
-/* True if the response is complete according to its headers. The response to a HEAD request has no
- * body. */
-bool probe_http_response_is_complete(struct span response, bool is_head_request);
-/* True if the final status line and all headers have arrived, and the response is not a
- * redirect. */
-bool probe_http_has_final_response_headers(struct span response);
-/* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
- * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.
- * *location is set for a redirect. */
-enum probe_verdict probe_http_evaluate(struct span response, struct span *status,
-                                       struct span *location, struct buf *output);
 
 /* ---- rpc.c: gRPC's health service ---- */
 

@@ -3,13 +3,13 @@
 #include "base/number.h"
 #include "base/text.h"
 
+/* A line may end without a carriage return (RFC 9112 2.2). */
 static bool take_line(struct span *rest, struct span *line)
 {
-    const uint8_t *end = rest->len ? memmem(rest->data, rest->len, "\r\n", 2) : NULL;
-    if (!end)
+    if (!rest->len || !memchr(rest->data, '\n', rest->len))
         return false;
-    *line = span_of(rest->data, (size_t)(end - rest->data));
-    *rest = span_from(*rest, line->len + 2);
+    *line = span_cut(rest, '\n');
+    line->len -= line->len && line->data[line->len - 1] == '\r';
     return true;
 }
 
@@ -36,34 +36,50 @@ static bool read_header(struct buf *in, struct span line, struct http_header *ou
     return true;
 }
 
-static enum http1_progress read_head(struct buf *in, struct span *rest, struct http1_response *out)
+static bool read_status(struct span line, struct http1_response *out)
+{
+    int64_t status;
+    if (line.len < 12 || !span_starts(line, SPAN("HTTP/1.")) || line.data[8] != ' ')
+        return false;
+    struct span text = span_from(line, 9);
+    while (text.len > 3 && text.data[0] == ' ')
+        text = span_from(text, 1);
+    if (!number_read(span_of(text.data, 3), &status) || (text.len > 3 && text.data[3] > ' '))
+        return false;
+    out->status = (int)status;
+    out->status_text = text;
+    out->reusable = line.data[7] == '1';
+    return true;
+}
+
+/* Leaves out invalid and surplus headers, and clears *valid if there are any. */
+static enum http1_progress read_head(struct buf *in, struct span *rest, bool *valid,
+                                     struct http1_response *out)
 {
     struct span line;
-    int64_t status;
     if (!take_line(rest, &line))
         return HTTP1_INCOMPLETE;
-    if (line.len < 12 || !span_starts(line, SPAN("HTTP/1.")) || line.data[8] != ' ' ||
-        !number_read(span_of(line.data + 9, 3), &status) || status < 100 || status > 599)
+    if (!read_status(line, out))
         return HTTP1_MALFORMED;
-    out->status = (int)status;
-    out->reusable = line.data[7] == '1';
-    for (out->n_headers = 0; take_line(rest, &line); out->n_headers++) {
+    for (out->n_headers = 0; take_line(rest, &line);) {
         if (!line.len)
             return HTTP1_COMPLETE;
-        if (out->n_headers == HTTP1_RESPONSE_HEADERS_MAX ||
-            !read_header(in, line, &out->headers[out->n_headers]))
-            return HTTP1_MALFORMED;
+        if (out->n_headers < HTTP1_RESPONSE_HEADERS_MAX &&
+            read_header(in, line, &out->headers[out->n_headers]))
+            out->n_headers++;
+        else
+            *valid = false;
     }
     return HTTP1_INCOMPLETE;
 }
 
-/* Consumes the chunks and trailers of a chunked body. If `to` is not NULL, moves the chunks' data
- * there. */
+/* Consumes the chunks and trailers of a chunked body. If `to` is not NULL, moves the data that has
+ * arrived there. */
 static enum http1_progress read_chunks(struct span *rest, uint8_t *to, size_t *len)
 {
-    struct span line, data;
+    struct span line;
     uint64_t size;
-    for (*len = 0; take_line(rest, &line); *len += data.len) {
+    for (*len = 0; take_line(rest, &line);) {
         size_t digits = 0;
         while (digits < line.len && hex_digit_value(line.data[digits]) >= 0)
             digits++;
@@ -72,12 +88,13 @@ static enum http1_progress read_chunks(struct span *rest, uint8_t *to, size_t *l
         while (!size && take_line(rest, &line))
             if (!line.len)
                 return HTTP1_COMPLETE;
-        if (!size || !span_take(rest, size, &data) || !take_line(rest, &line))
-            return HTTP1_INCOMPLETE;
-        if (line.len)
+        size_t arrived = size < rest->len ? size : rest->len;
+        if (to && arrived)
+            memmove(to + *len, rest->data, arrived);
+        *len += arrived;
+        *rest = span_from(*rest, arrived);
+        if (take_line(rest, &line) && line.len)
             return HTTP1_MALFORMED;
-        if (to)
-            memmove(to + *len, data.data, data.len);
     }
     return HTTP1_INCOMPLETE;
 }
@@ -94,7 +111,9 @@ static enum http1_progress read_body(struct buf *in, struct span *rest, bool end
         if (!http_is_word(coding, "chunked"))
             return HTTP1_MALFORMED;
         enum http1_progress p = read_chunks(rest, NULL, &out->body.len);
-        return p != HTTP1_COMPLETE ? p : read_chunks(&chunks, writable(in, chunks), &out->body.len);
+        if (out->body.len && (p != HTTP1_INCOMPLETE || ended))
+            read_chunks(&chunks, writable(in, chunks), &out->body.len);
+        return p;
     }
     if (!length.len)
         return ended ? HTTP1_COMPLETE : HTTP1_INCOMPLETE;
@@ -103,24 +122,32 @@ static enum http1_progress read_body(struct buf *in, struct span *rest, bool end
     return span_take(rest, (size_t)n, &out->body) ? HTTP1_COMPLETE : HTTP1_INCOMPLETE;
 }
 
+/* 101 is final, because no HTTP follows it (RFC 9110 15.2). */
+static bool is_interim(int status)
+{
+    return status / 100 == 1 && status != 101;
+}
+
 enum http1_progress http1_read_response(struct buf *in, bool end_of_input, bool is_head_request,
                                         struct http1_response *out)
 {
     struct span rest = buf_all(in);
     enum http1_progress p;
+    bool valid = true;
+    *out = (struct http1_response){ .status = 0 };
     do
-        p = read_head(in, &rest, out);
-    while (p == HTTP1_COMPLETE && out->status < 200);
+        p = read_head(in, &rest, &valid, out);
+    while (p == HTTP1_COMPLETE && is_interim(out->status));
     if (p == HTTP1_INCOMPLETE && in->len > HTTP1_RESPONSE_HEAD_MAX)
         return HTTP1_MALFORMED;
-    out->body = SPAN_NONE;
-    if (p == HTTP1_COMPLETE && !is_head_request && out->status != 204 && out->status != 304)
+    out->head_complete = p == HTTP1_COMPLETE;
+    if (out->head_complete && !is_head_request && out->status != 204 && out->status != 304)
         p = read_body(in, &rest, end_of_input, out);
     if (p != HTTP1_COMPLETE)
         return end_of_input ? HTTP1_MALFORMED : p;
     out->reusable = out->reusable && !end_of_input && !rest.len &&
                     !http_lists(http1_response_header(out, "connection"), "close");
-    return p;
+    return valid && out->status >= 200 && out->status <= 599 ? p : HTTP1_MALFORMED;
 }
 
 struct span http1_response_header(const struct http1_response *r, const char *name)
