@@ -1,5 +1,5 @@
-/* checker: runs one health check, for both the server and the agent. It drives the exchange of
- * link/probe, follows redirects, keeps the TLS contexts, and watches a script.
+/* checker: runs one health check, for the server, the agent and `confman run`. It drives the
+ * exchange of link/probe, follows redirects, keeps the TLS contexts, and watches a script.
  *
  * The owner of a run decides which addresses and scripts are allowed, makes the connections, keeps
  * the timeout and records the result. */

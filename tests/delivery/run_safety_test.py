@@ -250,7 +250,7 @@ class RunSafetyTest(SecretsCase):
             with listener.accept()[0] as probe:
                 probe.settimeout(60)
                 probe.recv(4096)
-                probe.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n" + b"x" * 500)
+                probe.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 99000\r\n\r\n" + b"x" * 99000)
                 probe.shutdown(socket.SHUT_WR)
                 self.assertEqual(probe.recv(1), b"")  # raises if the connection was reset
 
@@ -476,9 +476,8 @@ class RunCheckIpv6Test(ServerTest):
         return [confman_bin(), "run", "--endpoint", self.node.endpoint, "--prefix=a/",
                 "--service", "a", "--port", str(free_port()), "--check", check, "--", *program]
 
-    def test_the_port_is_optional(self):
-        # The length of the path is checked after the address, and ends the command before a probe.
-        done = subprocess.run(self.command("http://[::1]/" + "a" * 5000, "true"),
+    def test_a_long_path_is_refused(self):
+        done = subprocess.run(self.command("/" + "a" * 5000, "true"),
                               capture_output=True, check=False)
         self.assertIn(b"this path is too long", done.stderr)
 

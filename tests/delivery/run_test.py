@@ -153,7 +153,8 @@ class RunTest(ServerTest):
 
         def seen():
             return len(ask(self.node.endpoint, "GET", "/v1/services/checked")[1])
-        for check in "/health", "http://127.0.0.1:%d/health" % port, "exec:test -e " + flag:
+        for check in ("/health", "http://127.0.0.1:%d/health" % port,
+                      "http://localhost:%d/health" % port, "exec:test -e " + flag):
             process = self.run_it("--service", "checked", "--port", str(port), "--check", check,
                                   command=[sys.executable, "-c", program])
             wait_until(is_up, 20, "it is up")
@@ -168,7 +169,7 @@ class RunTest(ServerTest):
             self.assertEqual(ask("127.0.0.1:%d" % port, "GET", "/health")[0], 200)
             self.assertEqual(process.wait(20), 128 + signal.SIGTERM)
             os.remove(flag)
-        for check in "health", "https://a/", "exec:", "/a b", "http:///x":
+        for check in "health", "https://a/", "exec:", "/a b", "http:///x", "http://a.invalid/":
             process = self.run_it("--service", "a", "--port", "1", "--check", check,
                                   command=["true"])
             self.assertEqual((process.wait(20), b"--check" in process.stderr.read()), (2, True))

@@ -45,7 +45,7 @@ struct service_registration {
 
 int service_registration_validate_options(const struct options *o)
 {
-    struct health_check look = { .fd = -1 };
+    struct health_check look = { .command = NULL };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
     static const char *const need_service[] = { "ns", "tags", "drain" };
     /* Using these options without --service causes only a warning, because earlier releases accept
@@ -151,7 +151,9 @@ struct service_registration *service_registration_open(const struct options *o,
     struct service_registration *s = mem_zero(&cli_heap, sizeof(*s));
     *s = (struct service_registration){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
-    s->look = (struct health_check){ .loop = loop, .done = on_probe_done, .context = s };
+    s->look = (struct health_check){ .checker = { .alloc = &cli_heap, .loop = loop },
+                                     .done = on_probe_done,
+                                     .context = s };
     int status =
         health_check_parse_option(&s->look, option_text(o, "check"), option_number(o, "port"));
     CHECK(status == EXIT_DONE); /* service_registration_validate_options has validated the option */

@@ -97,9 +97,10 @@ bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, boo
         exchange->decided = probe_grpc_receive(exchange->rpc, in, out) || ended;
         return exchange->decided;
     }
-    size_t available = PROBE_ANSWER_MAX - exchange->in.len;
+    size_t max = exchange->words->answer_max ? exchange->words->answer_max : PROBE_ANSWER_MAX;
+    size_t available = max - exchange->in.len;
     buf_put(&exchange->in, in.data, in.len < available ? in.len : available);
-    ended = ended || exchange->in.len == PROBE_ANSWER_MAX;
+    ended = ended || exchange->in.len == max;
     if (exchange->target->kind == PROBE_UDP)
         exchange->decided = exchange->passes = true;
     else if (exchange->target->kind == PROBE_H2PING)
@@ -164,6 +165,11 @@ enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange, st
         return probe_grpc_get_result(exchange->rpc, exchange->words->status_only, output);
     buf_text(output, exchange->passes ? "Success" : "the response is not HTTP/2");
     return exchange->passes ? PROBE_PASSES : PROBE_FAILS;
+}
+
+int probe_exchange_http_status(const struct probe_exchange *exchange)
+{
+    return exchange->response.head_complete ? exchange->response.status : 0;
 }
 
 /* ---- scripts ---- */

@@ -63,6 +63,7 @@ struct probe_options {
      * message. */
     bool status_only;
     size_t output_max; /* HTTP: how much of the body's end the output shows; 0 for all */
+    size_t answer_max; /* response bytes that are read; 0 for PROBE_ANSWER_MAX */
 };
 /* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_validate_options(const struct probe_options *options);
@@ -99,6 +100,8 @@ bool probe_exchange_accept_partial_response(struct probe_exchange *exchange);
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange,
                                              struct buf *check_output,
                                              struct probe_redirect *redirect);
+/* Returns the status of an HTTP response whose headers are complete, or else 0. */
+int probe_exchange_http_status(const struct probe_exchange *exchange);
 
 /* ---- scripts ---- */
 
