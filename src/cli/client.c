@@ -1,8 +1,10 @@
-/* One blocking connection to the etcd door: HTTP/2 over a socket, over TLS when asked. */
+/* One blocking HTTP/2 connection to a member, with or without TLS. It carries the gRPC calls of this
+ * file, and the REST requests of client_http.c. */
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 #include "base/check.h"
 #include "cli/client_int.h"
 #include "cli/connection.h"
@@ -15,7 +17,9 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
+#include "io/loop/loop.h"
 #include "io/tcp/tcp.h"
+#include "io/tcp/timeout.h"
 #include "io/tls/tls.h"
 #include "wire/grpc/grpc.h"
 
@@ -274,6 +278,7 @@ struct client *client_open(const struct options *o)
     buf_open(&c->plain, &cli_heap);
     buf_open(&c->text, &cli_heap);
     buf_open(&c->given, &cli_heap);
+    buf_open(&c->settings, &cli_heap);
     buf_open(&c->token, &cli_heap);
     buf_open(&c->sent.messages, &cli_heap);
     c->options = o;
@@ -339,6 +344,7 @@ void client_close(struct client *c)
     buf_close(&c->plain);
     buf_close(&c->text);
     buf_close(&c->given);
+    buf_close_wiped(&c->settings);
     buf_close_wiped(&c->token);
     forget_sent(c);
     grpc_reader_close(&c->reader);
@@ -500,6 +506,87 @@ bool client_renew_token(struct client *c)
         return false;
     take_connection(c, next);
     return true;
+}
+
+/* ---- keeping the connection between requests ---- */
+
+/* After a longer pause the member may have failed, which only client_open finds out. */
+enum { IDLE_MS = 5000 };
+
+static struct {
+    struct client *client;
+    size_t untried_len; /* `untried` points into options that may be gone */
+    int64_t until_ms;
+} idle;
+
+/* Includes the process ID, because a forked child must not use its parent's connection. */
+static void describe_settings(const struct options *o, struct buf *out)
+{
+    const char *texts[] = {
+        connection_endpoints(o), o->named_endpoint, o->cacert, o->cert, o->key, o->user,
+        o->password_file,        o->token
+    };
+    buf_format(out, "%d %d %d %d", (int)getpid(), o->insecure_skip_verify, o->is_source,
+               connection_is_pinned_to_member(o));
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        buf_format(out, " %d:%s", texts[i] ? (int)strlen(texts[i]) : -1, texts[i] ? texts[i] : "");
+}
+
+/* Input on an idle connection most likely means that the server is closing it. */
+static bool is_idle_client_usable(struct span settings)
+{
+    struct client *c = idle.client;
+    return c && span_equal(buf_all(&c->settings), settings) && loop_lasting_ms() < idle.until_ms &&
+           poll(&(struct pollfd){ .fd = c->fd, .events = POLLIN }, 1, 0) == 0;
+}
+
+static struct client *take_idle_client(const struct options *o)
+{
+    struct client *c = idle.client;
+    idle.client = NULL;
+    c->options = o;
+    c->untried = strchr(connection_endpoints(o), 0) - idle.untried_len;
+    tcp_set_timeout(c->fd, o->timeout_ms);
+    client_clear_response(c);
+    /* Other credentials are cheap to read again, and the command may have changed them. */
+    c->proven = c->may_renew = c->uses_password;
+    if (!c->proven)
+        buf_reset(&c->token);
+    return c;
+}
+
+struct client *client_borrow(const struct options *o)
+{
+    struct buf settings;
+    buf_open(&settings, &cli_heap);
+    describe_settings(o, &settings);
+    struct client *c =
+        is_idle_client_usable(buf_all(&settings)) ? take_idle_client(o) : client_open(o);
+    if (c && !c->settings.len)
+        buf_span(&c->settings, buf_all(&settings));
+    buf_close_wiped(&settings);
+    return c;
+}
+
+void client_release(struct client *c)
+{
+    bool served = c->http == 200 ? c->code <= 0 : c->http < 500 && c->http != 401;
+    if (!served || !c->over || !c->whole || strcmp(c->endpoint, CLIENT_PARENT) == 0 ||
+        !send_all(c) || h2_done(c->h2)) {
+        client_close(c);
+        return;
+    }
+    client_close_idle();
+    idle.client = c;
+    idle.untried_len = strlen(c->untried);
+    idle.until_ms = loop_lasting_ms() + IDLE_MS;
+}
+
+void client_close_idle(void)
+{
+    if (idle.client)
+        client_close(idle.client);
+    idle.client = NULL;
 }
 
 /* ---- calls ---- */

@@ -10,6 +10,13 @@ struct client;
  * and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
+/* Like client_open and client_close, for a few requests. client_release keeps the connection and
+ * its login if the member has served the last request, and the next client_borrow for the same
+ * endpoints and credentials reuses them. Use client_open for a stream that lasts, or to make sure
+ * of a new connection. */
+struct client *client_borrow(const struct options *o);
+void client_release(struct client *c);
+void client_close_idle(void); /* closes the connection that client_release has kept */
 /* A special endpoint with which a child process reaches the cluster member that started it. The
  * connection is the child's standard input. */
 #define CLIENT_PARENT "parent:"
@@ -95,7 +102,7 @@ struct span client_token(const struct client *c); /* the token from the login, o
  * Returns true if an error was suppressed since the last call of this function. */
 bool client_expect(struct client *c, enum err e);
 
-/* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
+/* Makes one call with a borrowed client. On EXIT_DONE, *response is the undecoded message, in
  * the arena. */
 int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response);

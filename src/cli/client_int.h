@@ -21,6 +21,7 @@ struct client {
     struct grpc_reader reader;
     struct buf in, wire, plain, text, given;
     const struct options *options;
+    struct buf settings; /* what a later client_borrow must have in common with this one */
     struct buf token;
     bool proven;       /* true once client_log_in has run */
     struct span rest;  /* the part of `in` that is not yet parsed */

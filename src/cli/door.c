@@ -36,7 +36,7 @@ static int request(const struct options *o, const char *method, struct buf *path
     path_query(path, "now",
                option_flag_if_declared(o, "now") && strcmp(method, "GET") != 0 ? "true" : NULL);
     buf_u8(path, 0);
-    *c = client_open(o);
+    *c = client_borrow(o);
     return *c ? client_http(*c, method, (const char *)path->data, body, answer) : EXIT_UNREACHABLE;
 }
 
@@ -48,7 +48,7 @@ int door_text(const struct options *o, const char *method, struct buf *path, str
     if (status == EXIT_DONE)
         *out = arena_copy(arena, *out);
     if (c)
-        client_close(c);
+        client_release(c);
     return status;
 }
 
@@ -85,7 +85,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
                            "there was no definite response, so the changes may have been "
                            "applied; check with --dry-run and confman batch list");
     if (c)
-        client_close(c);
+        client_release(c);
     return status;
 }
 
@@ -218,7 +218,7 @@ json_t *door_poll(const struct options *o, struct buf *path, bool *credential_is
         answer = NULL;
     *credential_is_invalid = status == EXIT_REFUSED && client_credential_is_invalid(c);
     if (c)
-        client_close(c);
+        client_release(c);
     cli_mute_errors(muted);
     return answer;
 }
@@ -233,7 +233,7 @@ static bool responds_with_404(const struct options *o, struct buf *path)
     bool missing = request(&quiet, "GET", path, SPAN_NONE, &c, &answer) == EXIT_REFUSED &&
                    client_http_status(c) == 404;
     if (c)
-        client_close(c);
+        client_release(c);
     cli_mute_errors(hushed);
     return missing;
 }
@@ -274,14 +274,14 @@ static void try_to_catch_up(const struct options *o)
     struct arena arena;
     brief.consistency = NULL;
     bool muted = cli_mute_errors(true);
-    struct client *c = client_open(&brief);
+    struct client *c = client_borrow(&brief);
     cli_mute_errors(muted);
     if (!c)
         return;
     arena_open(&arena, &cli_heap);
     door_catch_up(c, "/v1/roles/root", &arena); /* This route is exempt from rate limits. */
     arena_close(&arena);
-    client_close(c);
+    client_release(c);
 }
 
 bool door_is_missing(const struct options *o, struct buf *path)
@@ -358,12 +358,12 @@ void cli_words(struct jsonw *w, const char *list)
 int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response)
 {
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     if (!c)
         return EXIT_UNREACHABLE;
     int status = client_call(c, path, request, response);
     if (status == EXIT_DONE)
         *response = arena_copy(arena, *response);
-    client_close(c);
+    client_release(c);
     return status;
 }

@@ -107,8 +107,7 @@ static bool is_not_ready(const char *page)
 
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
-/* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request.
+/* Probes a member's readiness. The result is cached, because a command may ask several times.
  *
  * A member that hangs after a successful probe must be probed again. So a success is cached for
  * less time than the probe's timeout: by the time a hanging request is given up, the cached success

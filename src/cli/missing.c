@@ -111,10 +111,10 @@ void cli_note_config_of_same_name(const struct options *o, const char *key, stru
     quiet.consistency = "serializable";
     quiet.confirm_deletions = 0;
     bool muted = cli_mute_errors(true);
-    struct client *c = client_open(&quiet);
+    struct client *c = client_borrow(&quiet);
     const char *found = c ? find_config(c, key, arena) : NULL;
     if (c)
-        client_close(c);
+        client_release(c);
     cli_mute_errors(muted);
     if (found)
         cli_error(EXIT_DONE,

@@ -24,7 +24,7 @@ int count_keys(const struct options *o, struct span key, struct span end, struct
     struct pb_range_response r = { .count = -1 };
     struct buf request;
     struct span answer;
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     if (!c)
         return EXIT_UNREACHABLE;
     buf_open(&request, &cli_heap);
@@ -37,7 +37,7 @@ int count_keys(const struct options *o, struct span key, struct span end, struct
         status = cli_error(EXIT_UNREACHABLE, "the server's response cannot be decoded");
     *count = r.count;
     buf_close(&request);
-    client_close(c);
+    client_release(c);
     return status;
 }
 

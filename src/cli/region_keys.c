@@ -159,13 +159,13 @@ static int delete_in_steps(struct client *c, struct pb_delete_range_request rest
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,
                  struct arena *arena, struct pb_delete_range_response *out)
 {
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     if (!c)
         return EXIT_UNREACHABLE;
     client_expect(c, m->prev_kv ? ERR_OK : ERR_REGION_MANY);
     int status = delete_once(c, m, arena, out);
     if (client_expect(c, ERR_OK))
         status = delete_in_steps(c, *m, arena, out);
-    client_close(c);
+    client_release(c);
     return status;
 }

@@ -25,6 +25,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -794,6 +795,7 @@ int running_write_once(struct running *r)
 int running_supervise(struct running *r)
 {
     int status = prepare_first_values(r);
+    client_close_idle();
     r->settle = (struct loop_timer){ .callback = on_settled, .context = r };
     r->rotate = (struct loop_timer){ .callback = on_rotation_due, .context = r };
     r->first_reload = (struct loop_timer){ .callback = on_first_reload_due, .context = r };

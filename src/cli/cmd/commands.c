@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "base/nearest.h"
 #include "cli/changes.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
 #include "cli/connection.h"
@@ -297,6 +298,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
     bool written = fflush(stdout) == 0;
     if (status == EXIT_DONE)
         note_unknown_environments(&o);
+    client_close_idle();
     short_names_close(&o);
     arena_close(&arena);
     return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");

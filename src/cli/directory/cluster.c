@@ -18,14 +18,14 @@ enum {
 static bool connect_once(struct directory_command *r)
 {
     if (!r->client)
-        r->client = client_open(&r->options);
+        r->client = client_borrow(&r->options);
     return r->client != NULL;
 }
 
 void directory_disconnect(struct directory_command *r)
 {
     if (r->client)
-        client_close(r->client);
+        client_release(r->client);
     r->client = NULL;
 }
 

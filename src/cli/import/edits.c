@@ -125,7 +125,7 @@ int import_spare_edits(struct import_session *h, const struct import_target *tar
     struct buf path;
     home.quiet = true;
     home.consistency = "home";
-    struct search s = { .h = h, .target = target, .client = client_open(&home), .unit = unit };
+    struct search s = { .h = h, .target = target, .client = client_borrow(&home), .unit = unit };
     if (!s.client)
         return EXIT_UNREACHABLE;
     buf_open(&path, &cli_heap);
@@ -137,7 +137,7 @@ int import_spare_edits(struct import_session *h, const struct import_target *tar
     if (s.spared > NAMED_MAX && !h->quiet)
         cli_error(EXIT_DONE, "left out: %zu more configs in %s", s.spared - NAMED_MAX,
                   terminal_escape_single_line(target->environment));
-    client_close(s.client);
+    client_release(s.client);
     cli_clear_session_token_unless_user_set(h->o);
     *spared += s.spared;
     return s.status;

@@ -15,6 +15,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "io/tcp/timeout.h"
 #include "base/format.h"
 #include "io/tcp/tcp_int.h"
 
@@ -210,10 +211,15 @@ static int try_connect(const struct sockaddr *to, socklen_t to_len, int64_t time
     CHECK(fcntl(fd, F_SETFL, 0) == 0);
     if (to->sa_family != AF_UNIX)
         set(fd, IPPROTO_TCP, TCP_NODELAY, 1);
+    tcp_set_timeout(fd, timeout_ms);
+    return fd;
+}
+
+void tcp_set_timeout(int fd, int64_t timeout_ms)
+{
     struct timeval t = { timeout_ms / 1000, timeout_ms % 1000 * 1000 };
     CHECK(setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &t, sizeof(t)) == 0);
     CHECK(setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &t, sizeof(t)) == 0);
-    return fd;
 }
 
 static enum err connect_unix(const char *path, int64_t timeout_ms, int *fd, char *why)

@@ -130,7 +130,7 @@ int cli_grant(const struct options *o, struct arena *arena)
     jsonw_name(&w, "verbs");
     cli_words(&w, option_text(o, "verbs"));
     jsonw_object_end(&w);
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     int status = c ? client_http(c, "POST", path, buf_all(&b), &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
         printf("%.*s\n", SPAN_ARG(answer));
@@ -139,7 +139,7 @@ int cli_grant(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         note_side_effects(o->args[1], answer);
     if (c)
-        client_close(c);
+        client_release(c);
     bool accepted = status == EXIT_DONE || status == EXIT_DRY_RUN;
     if (accepted && strcmp(o->args[0], "grant") == 0)
         note_names(o, prefix);

@@ -351,7 +351,7 @@ static int document(const struct options *o, struct arena *arena)
     if (o->json && strcmp(format, "json") != 0)
         return cli_error(EXIT_USAGE, "--output json and --format %s exclude each other", format);
     quiet.quiet = true;
-    struct client *c = client_open(&quiet);
+    struct client *c = client_borrow(&quiet);
     if (!c)
         return EXIT_UNREACHABLE;
     buf_open(&path, arena->alloc);
@@ -359,7 +359,7 @@ static int document(const struct options *o, struct arena *arena)
     path_query(&path, "prefix", o->n_args > 1 ? o->args[1] : NULL);
     path_query(&path, "format", format);
     int status = print_document(o, c, arena_take_text(arena, &path));
-    client_close(c);
+    client_release(c);
     return status;
 }
 

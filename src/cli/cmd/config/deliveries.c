@@ -126,7 +126,7 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
 
 static int ask(const struct options *o, const char *query, struct arena *arena)
 {
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     int status = c ? EXIT_DONE : EXIT_UNREACHABLE;
     const char *next = "";
     struct table *t = NULL;
@@ -150,7 +150,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     }
     table_close(t);
     if (c)
-        client_close(c);
+        client_release(c);
     return status;
 }
 

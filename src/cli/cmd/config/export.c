@@ -37,12 +37,12 @@ static int run_export(const struct options *o, struct arena *arena)
     path_number(&path, "revision", option_number(o, "revision"));
     buf_u8(&path, 0);
     size_t size = 0;
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     int status = c ? client_download(c, (const char *)path.data, put_out, &size) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && size <= strlen("{}\n"))
         cli_explain_empty_result(o, "nothing found; check the prefix and --environment");
     if (c)
-        client_close(c);
+        client_release(c);
     buf_close(&path);
     return status;
 }

@@ -156,7 +156,7 @@ static int report_no_key(const struct options *o, bool shown)
 
 static int get_stream(const struct options *o, const struct buf *request)
 {
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     struct span message;
     struct arena arena;
     bool found = false;
@@ -180,7 +180,7 @@ static int get_stream(const struct options *o, const struct buf *request)
         arena_reset(&arena);
     }
     arena_close(&arena);
-    client_close(c);
+    client_release(c);
     return status == EXIT_DONE && !found ? report_no_key(o, false) : status;
 }
 
