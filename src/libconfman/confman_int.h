@@ -513,7 +513,7 @@ void instance_tick_all(struct confman *c);
 /* How long they can wait for the next turn: ms, or less. */
 int64_t instance_cap_timeout_at_next_heartbeat(const struct confman *c, int64_t ms);
 
-/* ---- tenure.c: leases, locks, elections ---- */
+/* ---- lease_holder.c: leases, locks, elections ---- */
 
 void lease_holder_attach_to_client(struct confman *c, struct lease_holder *list); /* from callers */
 void lease_holder_tick_all(struct confman *c);

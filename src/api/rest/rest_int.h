@@ -133,7 +133,7 @@ enum err trial_read(struct span body, struct arena *arena, struct rest_call *cal
 /* 200, or 422 with all that is wrong. */
 void trial_answer(const struct rest_call *call, struct arena *arena, struct http_answer *out);
 
-/* ---- dry.c ---- */
+/* ---- change/dry_run.c ---- */
 
 /* What a write that was judged well would do, by the state as it is. */
 void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -186,7 +186,7 @@ void rest_add_flag_override_warning(struct jsonw *w, const struct rest_call *cal
                                     struct arena *arena);
 void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
 
-/* ---- flag_result.c ---- */
+/* ---- flag/result.c ---- */
 
 struct flag_result;
 /* OFREP's members; the native answers have the same ones and more. */
@@ -201,7 +201,7 @@ bool flag_result_defer_encoding(const struct rest_call *call, struct span name,
 enum err account_body(const json_t *body, struct access_request *a, const char **detail) MUST_CHECK;
 void account_request(const struct access_request *a, struct arena *arena, struct request *out);
 
-/* ---- service_answer.c ---- */
+/* ---- service/answer.c ---- */
 
 /* The members of an instance, as GET /v1/services/NAME has them; the object is the caller's. */
 void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,

@@ -164,7 +164,7 @@ static inline struct fval fval_of(struct span s)
     return (struct fval){ .type = FVAL_TEXT, .n = (uint32_t)s.len, .text = s.data };
 }
 
-/* operator.c and custom.c */
+/* operator.c, bucket.c and version.c */
 bool op_fractional(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
 bool op_sem_ver(struct run *r, const struct fval *a, uint32_t n, const struct frame *f,
                 struct fval *out);

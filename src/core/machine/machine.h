@@ -1,9 +1,9 @@
 /* machine: the one state machine: commands from the log in; state, replies and changes out.
  *
- * Doors and the core meet only here: a door makes a struct request; the node turns those that write
- * into a command in the log (machine_command: time, lease ids and the author are stamped there,
- * before the log, so that applying is deterministic) and answers the others from machine_read; the
- * door makes bytes of the struct reply. Watches hear of the changes that an apply returns.
+ * A protocol makes a struct request. The node turns one that writes into a command in the log, and
+ * answers the others from machine_read. machine_command stamps time, lease IDs and the author
+ * before the log, so that applying is deterministic. Watches hear of the changes that an apply
+ * returns. Protocols also read the store directly, through modules such as core/config.
  *
  * Command numbers are in command.def and are for ever. Applying the same commands to the same state
  * gives the same state on every node: the digest says so.

@@ -57,7 +57,7 @@ const char *change_check_rollback(const struct rest_call *call, const struct cha
 enum err change_convert_request(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;
 
-/* ---- service_change.c ---- */
+/* ---- service/change.c ---- */
 
 /* Changes of services among those of a transaction, as c->services. */
 void service_parse_change_set(struct change_set *c, struct arena *arena);
