@@ -152,7 +152,8 @@ class LongRunningTest(DiscoveryTest):
         typed = self.start("rollout", "status", number, "--wait")
         self.assertTrue(typed.stdout.readline())
         self.end_tokens()
-        wait_until(lambda: self.metric("confman_tokens_refused_total") >= 3, SECONDS, "more polls")
+        wait_until(lambda: self.metric("confman_tokens_refused_total") >= 2, SECONDS,
+                   "both tokens are refused")
         self.node.kill()
         self.node.start()
         self.assertEqual(self.start("rollout", "abort", number).wait(SECONDS), 0)
