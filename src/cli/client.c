@@ -1,5 +1,5 @@
-/* One blocking HTTP/2 connection to a member, with or without TLS. It carries the gRPC calls of this
- * file, and the REST requests of client_http.c. */
+/* One blocking HTTP/2 connection to a member, with or without TLS. It carries the gRPC calls of
+ * this file, and the REST requests of client_http.c. */
 #include <poll.h>
 #include <stdlib.h>
 #include <string.h>

@@ -889,16 +889,14 @@ class CommandTest(Base):
         dropped, test = [], self
 
         class Relay(socketserver.BaseRequestHandler):
-            """Drops the first connections that are made once the rollout exists."""
+            """Drops the connection at each of the first requests for the new rollout."""
             def handle(self):
-                rollouts = test.call("GET", "/v1/rollouts")["items"]
-                if len(dropped) < 4 and any(c["environment"] == test.env
-                                            for r in rollouts for c in r["changes"]):
-                    dropped.append(self.client_address)
-                    return
                 with socket.create_connection(("127.0.0.1", test.node.port)) as server:
                     other = {server: self.request, self.request: server}
                     while data := (ready := select.select(other, [], [])[0][0]).recv(65536):
+                        if len(dropped) < 4 and ready is not server and b"/v1/rollouts/" in data:
+                            dropped.append(data)
+                            return
                         other[ready].sendall(data)
 
         self.fleet(1)
