@@ -240,7 +240,7 @@ class RoundTrip(DirectoryTest):
         self.assertEqual(self.configs(), {})
 
     def test_an_export_as_json_is_announced(self):
-        self.set("a", {"k" * 2000: 1})
+        self.set("a", json.loads("[" * 100 + "]" * 100))
         self.assertIn("configs/prod.json is written as JSON",
                       self.attempt("export", "--dir", "tree", status=0).stderr)
 

@@ -110,6 +110,15 @@ class SharedServerTest(Case):
                      f"/spring/{self.app}-default.yml"):
             self.assertEqual(yaml.safe_load(curl(self.node.url + path).body)["a"], [fields], path)
 
+    def test_deep_values_are_valid_yaml(self):
+        value = {"yes": ["no", "a, b", "\x7f\u2028", 1e-05, {}, None, "$x"]}
+        for _ in range(20):
+            value = {"k": [value]}
+        self.put("a", value)
+        for path in (f"/v1/document?prefix={self.app}/&format=yaml",
+                     f"/v1/export?prefix={self.app}/&format=yaml"):
+            self.assertEqual(yaml.safe_load(curl(self.node.url + path).body), {"a": value}, path)
+
     def test_nesting(self):
         self.assertEqual(self.document().json, {})
         self.assertEqual(yaml.safe_load(self.document("format=yaml").body), {})

@@ -5,9 +5,9 @@
 #include <strings.h>
 #include <sys/stat.h>
 #include "cli/directory/directory_int.h"
-#include "cli/directory/yaml_text.h"
 #include "core/config/config.h"
 #include "wire/docfile/docfile.h"
+#include "wire/yaml/yaml.h"
 
 /* The export starts a new file after FILE_JSON_BYTES of JSON, so that each file can be read back
  * within the parser's limits. */
@@ -122,13 +122,12 @@ static int write_document(struct directory_command *r, const char *stem, struct 
                          "deeply; correct it, or export less",
                          stem);
     buf_open(&b, &cli_heap);
-    for (uint32_t i = 0; i < root->n; i++)
-        yaml_text_write_field(root->items[i].name, &root->items[i], 0, &b);
+    yaml_write_file(root, YAML_SOURCE, &b);
     bool is_yaml = reads_back(buf_all(&b), DOCFILE_YAML, json);
     if (!is_yaml) {
         cli_error(EXIT_DONE,
                   "%s.json is written as JSON, because YAML cannot hold one of its values, such "
-                  "as one with a very long field name or very deep nesting",
+                  "as one with very deep nesting",
                   stem);
         buf_reset(&b);
         jsonw_indent(json, 2, &b);
@@ -235,7 +234,7 @@ static struct span build_manifest(struct directory_command *r)
     if (r->project.len) {
         buf_text(&b, "# confman apply changes and deletes nothing outside this project.\n"
                      "project: ");
-        yaml_text_write_string(r->project, &b);
+        yaml_write_string(r->project, &b);
         buf_u8(&b, '\n');
     }
     buf_text(
@@ -245,7 +244,7 @@ static struct span build_manifest(struct directory_command *r)
         for (size_t i = 0; i < lists[k]->n; i++) {
             const struct managed_object *x = &lists[k]->items[i];
             buf_format(&b, "  %s: [", x->kind->section);
-            yaml_text_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
+            yaml_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
             buf_text(&b, "]\n");
         }
     return arena_take(r->arena, &b);

@@ -11,7 +11,6 @@
 #include <strings.h>
 #include <sys/stat.h>
 #include "cli/directory/directory_int.h"
-#include "cli/directory/yaml_text.h"
 #include "cli/door.h"
 #include "core/config/config.h"
 #include "core/project/project.h"

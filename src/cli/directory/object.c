@@ -2,8 +2,8 @@
 #include <stdlib.h>
 #include "base/text.h"
 #include "cli/directory/directory_int.h"
-#include "cli/directory/yaml_text.h"
 #include "core/schema/schema.h"
+#include "wire/yaml/yaml.h"
 
 void directory_init_command_state(struct directory_command *r, const struct options *o,
                                   struct arena *arena)
@@ -154,7 +154,7 @@ const char *directory_object_label(const struct object_kind *kind, struct span n
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_format(&b, "%s ", kind->noun);
-    yaml_text_write_string(name, &b);
+    yaml_write_string(name, &b);
     return arena_take_text(arena, &b);
 }
 

@@ -1,6 +1,6 @@
 /* Prints a plan as text, Markdown or JSON. */
 #include "cli/directory/directory_int.h"
-#include "cli/directory/yaml_text.h"
+#include "wire/yaml/yaml.h"
 
 enum {
     CONTEXT_LINES = 2,
@@ -29,8 +29,8 @@ static struct span render(const struct managed_object *x, struct arena *arena)
     if (!value)
         return x ? SPAN("  (not UTF-8)\n") : SPAN_NONE;
     buf_open(&b, &cli_heap);
-    yaml_text_write_field(SPAN("v"), value, 0, &b);
-    struct span text = span_from(arena_take(arena, &b), strlen("v:"));
+    yaml_write_value(value, 0, YAML_SOURCE, &b);
+    struct span text = arena_take(arena, &b);
     return text.data[0] == '\n' ? span_from(text, 1) : ARENA_JOIN(arena, SPAN(" "), text);
 }
 
@@ -73,7 +73,7 @@ static void write_guard(const struct reach *x, struct buf *out)
 {
     buf_text(out, x->hidden ? ", a guard of keys that you cannot read" : ", guard ");
     if (!x->hidden)
-        yaml_text_write_string(x->guard, out);
+        yaml_write_string(x->guard, out);
     if (x->approvals)
         buf_format(out, " (approvals: %lld)", (long long)x->approvals);
     buf_text(out, x->rollout ? " (requires a rollout)" : "");

@@ -1,4 +1,4 @@
-/* yaml: the reader of all YAML files. It converts a document to JSON text with the same meaning.
+/* yaml: reads and writes all YAML files. A document becomes JSON text with the same meaning.
  *
  * Types follow the core schema of YAML 1.2; quoted scalars and all keys are strings. !!binary
  * becomes {"$bytes": "base64"}. Aliases and merge keys (<<) are expanded. Empty documents are
@@ -11,6 +11,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "wire/jdoc/jdoc.h"
 
 enum {
     YAML_BYTES_MAX = 64 << 20,
@@ -97,3 +98,23 @@ enum { YAML_SETTINGS_BYTES_MAX = 1 << 20 };
  * *error. */
 bool yaml_read_settings(struct span text, struct arena *arena, struct yaml_item *out,
                         struct yaml_error *error) MUST_CHECK;
+
+/* ---- writing, in block style, so that YAML 1.1 and 1.2 read the same strings ---- */
+
+enum { YAML_BLOCKS_MAX = 32 }; /* what is nested deeper is written on one line */
+
+enum yaml_style {
+    YAML_QUOTED, /* Strings have quotes. 1e5 becomes 1.0e+5, which YAML 1.1 reads as a number. */
+    YAML_PLAIN,  /* The same, but strings have quotes only where they need them. */
+    YAML_SOURCE, /* For files that people edit: plain, with "|" blocks, and numbers unchanged. */
+};
+
+/* Appends a string, with quotes if it needs them. What is not UTF-8 becomes U+FFFD. */
+void yaml_write_string(struct span s, struct buf *out);
+/* Appends a key and its colon. The caller has indented it by two spaces for each level of depth. */
+void yaml_write_key(struct span name, int depth, struct buf *out);
+/* Appends the lines that follow the colon of a key at this depth. */
+void yaml_write_value(const struct jdoc *v, int depth, enum yaml_style style, struct buf *out);
+/* The same for JSON text that cannot be parsed into a tree. It stays JSON. */
+void yaml_write_json(struct span json, struct buf *out);
+void yaml_write_file(const struct jdoc *object, enum yaml_style style, struct buf *out);

@@ -158,7 +158,6 @@ void draft_changed(const struct rest_call *call, const struct kv *kv, struct are
 
 enum {
     EXPORT_PAGE_KEYS = 200,
-    YAML_BLOCKS_MAX = 32,       /* written line by line; what is nested deeper, as JSON has it */
     DRAFT_PAGE_BYTES = 4 << 20, /* of records that one page of a list has looked into */
 };
 bool format_read(struct span name, enum rest_format *out);

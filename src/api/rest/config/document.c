@@ -9,6 +9,7 @@
 #include "base/tree.h"
 #include "wire/dotenv/dotenv.h"
 #include "wire/properties/properties.h"
+#include "wire/yaml/yaml.h"
 
 /* Maximum size of a properties file. Each nested value repeats its parents' names, so even a small
  * config can produce a large file. */
@@ -191,8 +192,6 @@ static struct jdoc *parse_value(struct writer *w, const struct document_config *
         refuse(w, c, "is too large or too deep with its references resolved");
     else if ((w->values += count_values(v)) > JDOC_VALUES_MAX)
         w->err = ERR_VIEW_TOO_LARGE;
-    else if (w->document->format == DOCUMENT_YAML)
-        export_respell_exponents(v, w->arena);
     return w->err == ERR_OK ? v : NULL;
 }
 
@@ -347,7 +346,7 @@ static void write_nested(struct writer *w)
     if (w->document->format == DOCUMENT_PROPERTIES) {
         write_properties(w, &root, 0, true);
     } else if (w->document->format == DOCUMENT_YAML) {
-        export_write_yaml_object(&root, w->out);
+        yaml_write_file(&root, YAML_QUOTED, w->out);
     } else {
         jsonw_open(&json, w->out);
         config_write_jdoc_as_json(&json, &root);

@@ -10,6 +10,7 @@
 #include "core/config/file_value.h"
 #include "wire/dotenv/dotenv.h"
 #include "wire/protobuf/protobuf.h"
+#include "wire/yaml/yaml.h"
 
 enum {
     STEP_BYTES = 1 << 20, /* A step ends after this much output and work on references. */
@@ -139,146 +140,20 @@ static void write_json(const struct rest_call *c, const struct kv_version *v, bo
     json_value(&w, v, arena);
 }
 
-/* ---- YAML: blocks down to values, which are as JSON has them ---- */
+/* ---- YAML ---- */
 
-/* What some readers take for something else than a string. */
-static bool is_word(struct span s)
-{
-    static const char *const words[] = {
-        "true", "false", "null", "yes", "no", "on", "off", "y", "n"
-    };
-    char low[8];
-    if (s.len >= sizeof(low))
-        return false;
-    for (size_t i = 0; i < s.len; i++)
-        low[i] = (char)(s.data[i] | 0x20);
-    for (size_t i = 0; i < sizeof(words) / sizeof(words[0]); i++)
-        if (span_is(span_of(low, s.len), words[i]))
-            return true;
-    return false;
-}
-
-void export_end_yaml_key(struct buf *out, size_t start, int spaces)
-{
-    enum { IMPLICIT_KEY_MAX = 1024 }; /* characters; YAML 1.2.2, section 8.2.2 */
-    size_t len = out->len - start, characters = 0;
-    for (size_t i = start; i < out->len; i++)
-        characters += (out->data[i] & 0xc0) != 0x80;
-    if (characters > IMPLICIT_KEY_MAX) {
-        buf_text(out, "  "); /* room for the indicator */
-        memmove(out->data + start + 2, out->data + start, len);
-        out->data[start] = '?';
-        out->data[start + 1] = ' ';
-        buf_format(out, "\n%*s", spaces, "");
-    }
-    buf_u8(out, ':');
-}
-
-/* Returns the offset of the "e" of a number's exponent, or 0. */
-static size_t find_exponent(struct span s)
-{
-    for (size_t i = 1; i + 1 < s.len; i++)
-        if ((s.data[i] | 0x20) == 'e')
-            return i;
-    return 0;
-}
-
-void export_write_yaml_literal(struct span text, struct buf *out)
-{
-    size_t e = find_exponent(text);
-    if (e) {
-        buf_put(out, text.data, e);
-        buf_text(out, memchr(text.data, '.', e) ? "e" : ".0e");
-        text = span_from(text, e + 1);
-        if (text.data[0] != '+' && text.data[0] != '-')
-            buf_u8(out, '+');
-    }
-    buf_span(out, text);
-}
-
-void export_respell_exponents(struct jdoc *v, struct arena *arena)
-{
-    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n; i++)
-        export_respell_exponents(&v->items[i], arena);
-    if (v->type != JDOC_NUMBER || !find_exponent(v->text))
-        return;
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    export_write_yaml_literal(v->text, &b);
-    v->text = arena_take(arena, &b);
-}
-
-static void escape_yaml(struct span text, struct buf *out);
-
-static void yaml_name(struct buf *out, struct span s, int depth)
-{
-    size_t start = out->len;
-    bool plain = s.len > 0 && !is_word(s);
-    for (size_t i = 0; i < s.len; i++) {
-        uint8_t c = s.data[i], low = c | 0x20;
-        bool letter = low >= 'a' && low <= 'z';
-        plain = plain && (letter || (i && ((c >= '0' && c <= '9') || c == '/' || c == '_' ||
-                                           c == '.' || c == '-')));
-    }
-    if (plain) {
-        buf_span(out, s);
-    } else {
-        struct buf quoted;
-        buf_open(&quoted, out->alloc);
-        jsonw_text(&(struct jsonw){ .out = &quoted }, s);
-        escape_yaml(buf_all(&quoted), out); /* escapes count towards the key's length */
-        buf_close(&quoted);
-    }
-    export_end_yaml_key(out, start, 2 * depth);
-}
-
-static void yaml_value(struct buf *out, const struct jdoc *v, int depth);
-
-static void indent(struct buf *out, int depth)
-{
-    buf_u8(out, '\n');
-    memset(buf_room(out, 2 * (size_t)depth), ' ', 2 * (size_t)depth);
-    out->len += 2 * (size_t)depth;
-}
-
-static void yaml_children(struct buf *out, const struct jdoc *v, int depth)
-{
-    for (uint32_t i = 0; i < v->n; i++) {
-        indent(out, depth);
-        if (v->type == JDOC_OBJECT)
-            yaml_name(out, v->items[i].name, depth);
-        else
-            buf_u8(out, '-');
-        yaml_value(out, &v->items[i], depth + 1);
-    }
-}
-
-static void yaml_value(struct buf *out, const struct jdoc *v, int depth)
-{
-    bool nested = (v->type == JDOC_OBJECT || v->type == JDOC_ARRAY) && v->n;
-    struct jsonw w = { .out = out };
-    if (nested && depth < YAML_BLOCKS_MAX) {
-        yaml_children(out, v, depth);
-        return;
-    }
-    buf_u8(out, ' ');
-    config_write_jdoc_as_json(&w, v);
-}
-
-static void yaml_json(struct span json, struct arena *arena, struct buf *out)
+static void write_json_as_yaml(struct span json, struct arena *arena, struct buf *out)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
     if (jdoc_read(json, arena, &tree, &fault) != ERR_OK) {
-        buf_u8(out, ' ');
-        buf_span(out, json);
+        yaml_write_json(json, out);
         return;
     }
     bool wrapped = export_json_looks_binary(tree);
     if (wrapped)
         buf_text(out, "\n  \"$json\":");
-    export_respell_exponents(tree, arena);
-    yaml_value(out, tree, wrapped ? 2 : 1);
+    yaml_write_value(tree, wrapped ? 1 : 0, YAML_QUOTED, out);
 }
 
 struct yaml_encoder {
@@ -289,15 +164,11 @@ struct yaml_encoder {
 static struct encoded encode_yaml(const struct encoder *e, size_t budget, struct arena *arena)
 {
     struct span json = buf_all(&((const struct yaml_encoder *)e)->json);
-    struct buf plain, out;
+    struct buf out;
     if (json.len * YAML_BLOCKS_MAX > budget)
         return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
-    buf_open(&plain, arena->alloc);
     buf_open(&out, arena->alloc);
-    yaml_json(json, arena, &plain);
-    buf_u8(&plain, '\n');
-    escape_yaml(buf_all(&plain), &out);
-    buf_close(&plain);
+    write_json_as_yaml(json, arena, &out);
     return (struct encoded){ .body = arena_take(arena, &out) };
 }
 
@@ -315,24 +186,22 @@ static struct encoder *create_yaml_encoder(struct span json, struct arena *arena
     return &e->encoder;
 }
 
-static void write_yaml(const struct rest_call *c, const struct kv_version *v, struct arena *arena,
-                       struct buf *out)
+static void write_yaml(struct rest_export *x, struct span key, const struct kv_version *v,
+                       struct arena *arena, struct buf *out)
 {
-    struct jsonw w = { .out = out };
-    yaml_name(out, name_of(c, v), 0);
-    if (v->type == KV_JSON) {
-        yaml_json(kv_value(v), arena, out);
-    } else if (v->type == KV_NUMBER) {
-        buf_u8(out, ' ');
-        export_write_yaml_literal(kv_value(v), out);
-    } else if (v->type == KV_BYTES && !utf8_valid(kv_value(v))) {
+    struct span value = kv_value(v);
+    yaml_write_key(key, 0, out);
+    if (v->type == KV_JSON && value.len > LARGE_JSON_BYTES) {
+        x->encoder = create_yaml_encoder(value, x->arena);
+    } else if (v->type == KV_BYTES && !utf8_valid(value)) {
         buf_text(out, " !!binary ");
-        base64_encode(kv_value(v), false, out);
+        base64_encode(value, false, out);
+        buf_u8(out, '\n');
+    } else if (v->type == KV_STRING || v->type == KV_BYTES) {
+        yaml_write_value(&(struct jdoc){ .type = JDOC_STRING, .text = value }, 0, YAML_QUOTED, out);
     } else {
-        buf_u8(out, ' ');
-        json_value(&w, v, arena);
+        write_json_as_yaml(value, arena, out);
     }
-    buf_u8(out, '\n');
 }
 
 /* ---- lines for shells ---- */
@@ -421,47 +290,6 @@ bool rest_is_export_request(const struct rest_call *call, struct span *environme
     return call->route == ROUTE_EXPORT;
 }
 
-/* What YAML 1.2.2 (5.1) has no place for as it is, and what some readers break
- * lines at, stands in double quotes here, where its number does as well. */
-static void escape_yaml(struct span text, struct buf *out)
-{
-    size_t copied = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t *p = text.data + i;
-        if (p[0] < 0x7f)
-            continue;
-        size_t left = text.len - i;
-        uint32_t c = 0;
-        if (p[0] == 0x7f)
-            c = 0x7f;
-        else if (left > 1 && p[0] == 0xc2 && p[1] < 0xa0)
-            c = p[1];
-        else if (left > 2 && p[0] >= 0xe0 && p[0] < 0xf0)
-            c = (uint32_t)(p[0] & 15) << 12 | (uint32_t)(p[1] & 63) << 6 | (p[2] & 63);
-        bool odd = c && (c < 0xa0 || c == 0x2028 || c == 0x2029 || c == 0xfeff || c >= 0xfffe);
-        if (!odd)
-            continue;
-        static const char hex[] = "0123456789abcdef";
-        buf_put(out, text.data + copied, i - copied);
-        buf_put(
-            out,
-            (char[]){ '\\', 'u', hex[c >> 12], hex[c >> 8 & 15], hex[c >> 4 & 15], hex[c & 15] },
-            6);
-        copied = i + 1 + (c >= 0x80) + (c >= 0x800);
-    }
-    buf_span(out, span_from(text, copied));
-}
-
-void export_write_yaml_object(const struct jdoc *object, struct buf *out)
-{
-    struct buf plain;
-    buf_open(&plain, out->alloc);
-    yaml_children(&plain, object, 0);
-    buf_text(&plain, object->n ? "\n" : "\n{}\n");
-    escape_yaml(span_from(buf_all(&plain), 1), out); /* each line begins with its line break */
-    buf_close(&plain);
-}
-
 /* ---- page by page ---- */
 
 struct rest_export *rest_export_open(struct rest_call *call, int64_t revision, bool streamed,
@@ -522,7 +350,6 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
                               const struct kv_version *v, struct arena *arena, struct buf *out)
 {
     struct span key = name_of(x->call, v), value;
-    struct buf plain;
     if (x->call->format != FORMAT_ENV && !utf8_valid(key)) {
         x->detail = arena_format(x->arena, "%s: this key is not UTF-8; rename it, or export less",
                                  arena_text(arena, key));
@@ -532,15 +359,8 @@ static enum err export_config(struct rest_export *x, const struct kv *kv,
         return ERR_OK;
     if (x->call->format == FORMAT_JSON) {
         write_json(x->call, v, x->n == 0, arena, out);
-    } else if (x->call->format == FORMAT_YAML && v->type == KV_JSON &&
-               v->value_size > LARGE_JSON_BYTES) {
-        yaml_name(out, key, 0);
-        x->encoder = create_yaml_encoder(kv_value(v), x->arena);
     } else if (x->call->format == FORMAT_YAML) {
-        buf_open(&plain, arena->alloc);
-        write_yaml(x->call, v, arena, &plain);
-        escape_yaml(buf_all(&plain), out);
-        buf_close(&plain);
+        write_yaml(x, key, v, arena, out);
     } else {
         enum err e = env_value(x, kv, v, arena, &value);
         if (e != ERR_OK || x->checks)

@@ -4,10 +4,11 @@
  *
  * Spring's own limits are kept. A .properties file does not escape backslashes or leading spaces in
  * values, so Java misreads C:\temp. JSON and YAML split a name at every dot, even in brackets. */
-#include "api/rest/config/export_int.h"
 #include "api/rest/config/spring_int.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "core/config/config.h"
+#include "wire/yaml/yaml.h"
 
 /* The limit on the components of a property name, and on the nesting depth of placeholders. */
 enum { NESTING_MAX = 64 };
@@ -337,118 +338,24 @@ static json_t *nest(struct merging *m, json_t *merged)
 
 /* ---- output ---- */
 
-static void write_json(struct merging *m, struct jsonw *w, json_t *v)
+/* Fills `out` with a tree that points into `v`. A boolean is held as a number, by its text. */
+static void to_tree(struct merging *m, json_t *v, struct jdoc *out)
 {
-    if (!charge(m, 0)) {
-        jsonw_raw(w, SPAN("null"));
-    } else if (json_is_object(v)) {
-        jsonw_object(w);
-        for (void *at = json_object_iter(v); at; at = json_object_iter_next(v, at)) {
-            jsonw_key(w, name_at(at));
-            write_json(m, w, json_object_iter_value(at));
-        }
-        jsonw_object_end(w);
-    } else if (json_is_array(v)) {
-        jsonw_array(w);
-        for (size_t i = 0; i < json_array_size(v); i++)
-            write_json(m, w, json_array_get(v, i));
-        jsonw_array_end(w);
-    } else if (json_is_null(v)) {
-        jsonw_raw(w, SPAN("null"));
-    } else if (jsonr_string_to_span(v).data[0] == SPRING_TEXT) {
-        jsonw_text(w, text_of(v));
-    } else {
-        jsonw_raw(w, text_of(v));
+    if (json_is_string(v)) {
+        out->type = jsonr_string_to_span(v).data[0] == SPRING_TEXT ? JDOC_STRING : JDOC_NUMBER;
+        out->text = text_of(v);
+        charge(m, out->text.len);
+    } else if (!json_is_null(v)) {
+        out->type = json_is_object(v) ? JDOC_OBJECT : JDOC_ARRAY;
+        out->items =
+            ARENA_ARRAY(m->file->arena, struct jdoc, json_object_size(v) + json_array_size(v));
     }
-}
-
-/* True if the text needs no quotes in YAML, because every parser reads it as a string. */
-static bool is_plain(struct span text)
-{
-    static const char *const reserved[] = { "y",   "n",    "yes",   "no",  "on",
-                                            "off", "true", "false", "null" };
-    char lower[8] = "";
-    for (size_t i = 0; i < text.len; i++) {
-        uint8_t c = text.data[i], low = c | 0x20;
-        if ((low < 'a' || low > 'z') && (!i || !c || !strchr("0123456789-_./", c)))
-            return false;
-        if (i < sizeof(lower) - 1)
-            lower[i] = (char)low;
-    }
-    for (size_t i = 0; i < sizeof(reserved) / sizeof(*reserved); i++)
-        if (strcmp(lower, reserved[i]) == 0)
-            return false;
-    return text.len > 0;
-}
-
-/* Returns the code point of the first character of `text` if it must be escaped in YAML, and
- * otherwise -1. Unprintable characters and line breaks must be escaped. */
-static int unprintable(struct span text)
-{
-    const uint8_t *c = text.data;
-    if (c[0] < ' ' || c[0] == 0x7f)
-        return c[0];
-    if (text.len > 1 && c[0] == 0xc2 && c[1] < 0xa0)
-        return c[1];
-    if (text.len < 3 || (c[0] & 0xf0) != 0xe0)
-        return -1;
-    int code = (c[0] & 0x0f) << 12 | (c[1] & 0x3f) << 6 | (c[2] & 0x3f);
-    return code == 0x2028 || code == 0x2029 || code == 0xfeff || code >= 0xfffe ? code : -1;
-}
-
-static void write_yaml_text(struct buf *out, struct span text)
-{
-    if (is_plain(text)) {
-        buf_span(out, text);
-        return;
-    }
-    buf_u8(out, '"');
-    while (text.len) {
-        int code = unprintable(text);
-        if (code >= 0) {
-            buf_format(out, "\\u%04x", (unsigned)code);
-        } else {
-            buf_text(out, text.data[0] == '"' || text.data[0] == '\\' ? "\\" : "");
-            buf_u8(out, text.data[0]);
-        }
-        text = span_from(text, (size_t)(1 + (code >= 0x80) + (code >= 0x800)));
-    }
-    buf_u8(out, '"');
-}
-
-static void write_yaml(struct merging *m, json_t *v, int indent);
-
-static void write_yaml_child(struct merging *m, json_t *v, int indent)
-{
-    struct buf *out = m->file->out;
-    if (json_is_object(v) || json_is_array(v)) {
-        buf_u8(out, '\n');
-        write_yaml(m, v, indent + 2);
-        return;
-    }
-    buf_u8(out, ' ');
-    if (json_is_null(v))
-        buf_text(out, "null");
-    else if (jsonr_string_to_span(v).data[0] == SPRING_TEXT)
-        write_yaml_text(out, text_of(v));
-    else
-        export_write_yaml_literal(text_of(v), out);
-    buf_u8(out, '\n');
-}
-
-static void write_yaml(struct merging *m, json_t *v, int indent)
-{
-    struct buf *out = m->file->out;
-    for (size_t i = 0; i < json_array_size(v) && charge(m, 0); i++) {
-        buf_format(out, "%*s-", indent, "");
-        write_yaml_child(m, json_array_get(v, i), indent);
-    }
-    for (void *at = json_object_iter(v); at && charge(m, 0); at = json_object_iter_next(v, at)) {
-        buf_format(out, "%*s", indent, "");
-        size_t start = out->len;
-        write_yaml_text(out, name_at(at));
-        export_end_yaml_key(out, start, indent);
-        write_yaml_child(m, json_object_iter_value(at), indent);
+    for (size_t i = 0; i < json_array_size(v); i++)
+        to_tree(m, json_array_get(v, i), &out->items[out->n++]);
+    for (void *at = json_object_iter(v); at; at = json_object_iter_next(v, at)) {
+        out->items[out->n].name = name_at(at);
+        charge(m, name_at(at).len);
+        to_tree(m, json_object_iter_value(at), &out->items[out->n++]);
     }
 }
 
@@ -495,12 +402,16 @@ static void write_lines(struct buf *out, json_t *merged)
 static void write_nested(struct merging *m, json_t *merged)
 {
     json_t *root = nest(m, merged);
-    struct jsonw w;
-    jsonw_open(&w, m->file->out);
-    if (m->err == ERR_OK && (m->file->format == SPRING_JSON || !json_object_size(root)))
-        write_json(m, &w, root);
-    else
-        write_yaml(m, root, 0);
+    struct jdoc tree = { 0 };
+    size_t cost = m->cost;
+    if (m->err == ERR_OK)
+        to_tree(m, root, &tree);
+    if (m->err == ERR_OK && (m->file->format == SPRING_JSON || !tree.n))
+        config_write_jdoc_as_json(&(struct jsonw){ .out = m->file->out }, &tree);
+    else if (m->err == ERR_OK)
+        yaml_write_file(&tree, YAML_PLAIN, m->file->out);
+    m->cost = cost; /* the output replaces the tree's estimate of it */
+    charge(m, 0);
     json_decref(root);
 }
 

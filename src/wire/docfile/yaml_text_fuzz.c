@@ -1,8 +1,7 @@
 /* Fuzzes the YAML writer and yaml_locate_json_pointer. Any value that the reader accepts must be
- * unchanged after it is written and read again. The writer's source file is included here, because
- * fuzz targets link nothing from cli/. */
-#include "cli/directory/yaml_text.c"
+ * unchanged after it is written and read again. */
 #include "base/check.h"
+#include "base/text.h"
 #include "wire/docfile/docfile.h"
 #include "wire/yaml/yaml.h"
 
@@ -22,7 +21,8 @@ static void check_round_trip(const struct jdoc *value, struct arena *arena)
     struct buf b;
     size_t line, column;
     buf_open(&b, arena->alloc);
-    yaml_text_write_field(SPAN("v"), value, 0, &b);
+    yaml_write_key(SPAN("v"), 0, &b);
+    yaml_write_value(value, 0, YAML_SOURCE, &b);
     struct span text = arena_take(arena, &b);
     yaml_locate_json_pointer(text, SPAN("/v/0/a~1b"), &line, &column);
     /* Skip values that exceed the YAML reader's limits on nesting, keys or numbers. An export
