@@ -10,8 +10,8 @@ struct url {
     bool has_login;     /* there is an "@", even if nothing is before it */
 };
 
-/* Returns false if the text has no "scheme://". A "#" is an ordinary character, as in the password of a
- * database, so cut the fragment off an HTTP URL first. */
+/* Returns false if the text has no "scheme://". A "#" is an ordinary character, as in the password
+ * of a database, so cut the fragment off an HTTP URL first. */
 bool url_parse(struct span text, struct url *out);
 
 /* Parses "host", "host:port" or "[IPv6]:port". The host may be empty, and loses its brackets. *port
