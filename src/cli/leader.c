@@ -82,11 +82,9 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
-    /* A member that runs an older release reports no cluster ID. Accept such a member if its
-     * response has a "leader:" line. */
     if (!id.len) {
         snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
-        return strstr(page, "\nleader: ") != NULL;
+        return false;
     }
     snprintf(why, TCP_WHY_MAX,
              "it belongs to another cluster than context %s did at its last login; after a "
@@ -107,8 +105,7 @@ static bool is_not_ready(const char *page)
 
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
-/* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request.
+/* Probes a member's readiness. The result is cached, because a command may ask several times.
  *
  * A member that hangs after a successful probe must be probed again. So a success is cached for
  * less time than the probe's timeout: by the time a hanging request is given up, the cached success

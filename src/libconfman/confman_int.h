@@ -325,10 +325,6 @@ struct confman {
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels;   /* X-Confman-Client */
-    bool tracks_secrets; /* the server of the stream accepts secrets and uses_secrets */
-    bool takes_restart;  /* the server of the stream accepts restart in an ack */
-    bool sends_views;    /* the server of the stream accepts resolve */
-    bool waves;          /* the server of the stream has rollouts */
     bool stream_stale;   /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;
@@ -513,7 +509,7 @@ void instance_tick_all(struct confman *c);
 /* How long they can wait for the next turn: ms, or less. */
 int64_t instance_cap_timeout_at_next_heartbeat(const struct confman *c, int64_t ms);
 
-/* ---- tenure.c: leases, locks, elections ---- */
+/* ---- lease_holder.c: leases, locks, elections ---- */
 
 void lease_holder_attach_to_client(struct confman *c, struct lease_holder *list); /* from callers */
 void lease_holder_tick_all(struct confman *c);

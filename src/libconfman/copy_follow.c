@@ -74,13 +74,12 @@ static void encode_resumption(const struct confman_copy *copy, int kind, struct 
 {
     buf_text(b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
     jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), b);
-    if (copy->client->waves)
-        buf_text(b, ",\"fresh\":true");
-    if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
+    buf_text(b, ",\"fresh\":true");
+    if (kind == OF_CONFIGS && copy->resolves) {
         buf_text(b, ",\"reads\":");
         jdoc_write_text(span_text(copy->prefix), b);
     }
-    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->follows_secrets)
+    if (kind == OF_CONFIGS && copy->follows_secrets)
         buf_text(b, ",\"secrets\":true");
     buf_format(b, ",\"revision\":%lld", (long long)copy->seen[kind]);
 }
@@ -108,7 +107,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
         resolved_view_append_fields(copy, &b);
     else
         encode_resumption(copy, kind, &b);
-    if (copy->client->tracks_secrets && kind == OF_CONFIGS && copy->named_secrets) {
+    if (kind == OF_CONFIGS && copy->named_secrets) {
         buf_text(&b, ",\"uses_secrets\":");
         buf_text(&b, copy->named_secrets);
     }
@@ -257,8 +256,7 @@ void follow_report(struct confman_copy *copy)
         return;
     monitor_enter(c->monitor);
     bool restart = copy->failed && copy->needs_restart;
-    /* An older server refuses the field. Without any report, it lists the client as behind. */
-    bool due = copy->report_due && (!restart || c->takes_restart);
+    bool due = copy->report_due;
     int64_t failed = copy->failed, revision = failed ? failed : copy->runs;
     memcpy(problem, copy->problem, sizeof(problem));
     copy->report_due = false;
@@ -438,10 +436,6 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_reset(&c->stream);
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
-    c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
-    c->tracks_secrets = jdoc_member(t->root, SPAN("secrets")) != NULL;
-    c->sends_views = jdoc_get_bool(t->root, "resolve");
-    c->takes_restart = jdoc_get_bool(t->root, "restart");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;
@@ -466,6 +460,11 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
         return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line);
+    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "restart")) {
+        error_set(&c->watch->error, CONFMAN_INVALID,
+                  "the server is older than release 0.4; upgrade it");
+        return false;
+    }
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
@@ -516,7 +515,8 @@ static void on_data(struct confman *c, struct rpc *call)
     buf_consume(&call->in, from);
     c->looked_at = call->in.len;
     if (!sane && call->h2) {
-        error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes is malformed");
+        if (call->error.code == CONFMAN_OK)
+            error_set(&call->error, CONFMAN_PROTOCOL, "the stream of changes is malformed");
         h2_reset(call->h2, H2_CANCEL);
     }
 }

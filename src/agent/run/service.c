@@ -45,15 +45,14 @@ struct service_registration {
 
 int service_registration_validate_options(const struct options *o)
 {
-    struct health_check look = { .fd = -1 };
+    struct health_check look = { .command = NULL };
     bool port = option_number(o, "port") > 0 && option_number(o, "port") <= 65535;
     static const char *const need_service[] = { "ns", "tags", "drain" };
-    /* Using these options without --service causes only a warning, because earlier releases accept
-     * it. */
     for (size_t i = 0; i < sizeof(need_service) / sizeof(need_service[0]); i++)
         if (!option_text(o, "service") && option_given(o, need_service[i]) &&
             (strcmp(need_service[i], "ns") != 0 || !option_list(o, "template")->n))
-            cli_error(EXIT_DONE, "run: --%s has no effect without --service", need_service[i]);
+            return cli_error(EXIT_USAGE, "run: --%s has no effect without --service",
+                             need_service[i]);
     if (!option_text(o, "service") && !option_number(o, "port") && !option_text(o, "host") &&
         !option_text(o, "check"))
         return EXIT_DONE;
@@ -151,7 +150,9 @@ struct service_registration *service_registration_open(const struct options *o,
     struct service_registration *s = mem_zero(&cli_heap, sizeof(*s));
     *s = (struct service_registration){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
-    s->look = (struct health_check){ .loop = loop, .done = on_probe_done, .context = s };
+    s->look = (struct health_check){ .checker = { .alloc = &cli_heap, .loop = loop },
+                                     .done = on_probe_done,
+                                     .context = s };
     int status =
         health_check_parse_option(&s->look, option_text(o, "check"), option_number(o, "port"));
     CHECK(status == EXIT_DONE); /* service_registration_validate_options has validated the option */

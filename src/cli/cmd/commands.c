@@ -6,6 +6,7 @@
 #include <unistd.h>
 #include "base/nearest.h"
 #include "cli/changes.h"
+#include "cli/client.h"
 #include "cli/cmd/cmd.h"
 #include "cli/cmd/short_names.h"
 #include "cli/connection.h"
@@ -270,9 +271,6 @@ static int run(const struct cli_command *c, int argc, char **argv)
     struct options o;
     struct arena arena;
     int status = options_parse(c, argc, argv, &o);
-    /* Scripts pass words such as --short, which 0.2 ignored. They still get the version. */
-    if (status != EXIT_DONE && c == &version_command)
-        return cli_print_version(false);
     if (status != EXIT_DONE)
         return status;
     if (o.help) {
@@ -299,6 +297,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
     bool written = fflush(stdout) == 0;
     if (status == EXIT_DONE)
         note_unknown_environments(&o, empty);
+    client_close_idle();
     short_names_close(&o);
     arena_close(&arena);
     return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");

@@ -57,7 +57,7 @@ const char *change_check_rollback(const struct rest_call *call, const struct cha
 enum err change_convert_request(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;
 
-/* ---- service_change.c ---- */
+/* ---- service/change.c ---- */
 
 /* Changes of services among those of a transaction, as c->services. */
 void service_parse_change_set(struct change_set *c, struct arena *arena);
@@ -158,7 +158,6 @@ void draft_changed(const struct rest_call *call, const struct kv *kv, struct are
 
 enum {
     EXPORT_PAGE_KEYS = 200,
-    YAML_BLOCKS_MAX = 32,       /* written line by line; what is nested deeper, as JSON has it */
     DRAFT_PAGE_BYTES = 4 << 20, /* of records that one page of a list has looked into */
 };
 bool format_read(struct span name, enum rest_format *out);

@@ -126,7 +126,7 @@ static int print_page(struct table *t, struct span answer, struct arena *arena, 
 
 static int ask(const struct options *o, const char *query, struct arena *arena)
 {
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     int status = c ? EXIT_DONE : EXIT_UNREACHABLE;
     const char *next = "";
     struct table *t = NULL;
@@ -150,7 +150,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
     }
     table_close(t);
     if (c)
-        client_close(c);
+        client_release(c);
     return status;
 }
 
@@ -158,7 +158,7 @@ static int run_deliveries(const struct options *o, struct arena *arena)
 {
     struct buf path;
     buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/deliveries?limit=%lld", (long long)option_nonzero_or(o, "limit", 1000));
+    buf_format(&path, "/v1/deliveries?limit=%lld", (long long)option_number_or(o, "limit", 1000));
     const char *kind = option_flag(o, "flags")    ? "flags"
                        : option_flag(o, "prefix") ? "prefix"
                                                   : "key";
