@@ -186,7 +186,7 @@ class Outcomes(unittest.TestCase):
                 self.assertIn("has no history", self.stderr("%s %s" % (rollback, rest), 1))
             start = "%s %s " % (rollback, then)
             self.assertIn('prefix "bakc"', self.stderr(start + "bakc --prefix", 0))
-            self.assertIn("did you mean heir?", self.stderr(start + "--prefix -e hier", 0))
+            self.assertIn("did you mean heir?", self.stderr(start + "--prefix -e hier", 1))
             self.assertIn("warning: %s bakc has" % kind, self.stderr(start + "back bakc", 0))
             for rest in "back", "back --prefix":
                 self.assertEqual(self.stderr(start + rest, 0), "")

@@ -30,12 +30,13 @@ class UpgradeCheck(unittest.TestCase):
 
     def test_names_only_what_the_cluster_has(self):
         self.start(9)
-        self.assertEqual(set(self.findings()), {"servers", "scripts"})
+        self.assertEqual(set(self.findings()), {"defaults", "servers", "scripts"})
         self.node.cli.must("config", "set", "app/a", "1")
         self.node.cli.must("quota", "set", "user", "ann", "--rate", "5")
         self.node.cli.must("quota", "set", "prefix", "app/", "--max-keys", "5")
         found = self.findings()
-        self.assertEqual(set(found), {"servers", "scripts", "applications", "run", "rate_limits"})
+        self.assertEqual(set(found), {"defaults", "servers", "scripts", "applications", "run",
+                                      "rate_limits", "quotas"})
         self.assertEqual(found["rate_limits"]["names"], ["ann"])
 
     def test_data_that_must_change_is_a_warning(self):
@@ -61,7 +62,7 @@ class UpgradeCheck(unittest.TestCase):
         self.assertTrue(found["more_names"])
 
     def test_a_newer_cluster_gets_fewer_steps(self):
-        for level, checks in ((31, {"applications"}), (None, set())):
+        for level, checks in ((31, {"defaults", "applications"}), (None, set())):
             self.start(level)
             self.node.cli.must("config", "set", "app/a", "1")
             self.assertEqual(set(self.findings()), checks)

@@ -38,6 +38,8 @@ class Server:
         self.node.start()
         wait_until(lambda: self.call("GET", "/v1/cluster")["level"] >= (level or 32), SECONDS,
                    "the cluster version has risen")
+        wait_until(lambda: level or self.call("GET", "/v1/cluster").get("migrated"), SECONDS,
+                   "the migration has ended")
 
 
 @pytest.fixture(name="old")
@@ -59,7 +61,7 @@ def test_an_environment_gains_nothing_from_default(old):
     assert old.sources("prod") == []
     old.call("PUT", "/v1/environments/prod", {})
     old.call("DELETE", "/v1/environments/prod")
-    old.set("prod", "shop/host", "prod.db")
+    old.node.cli.must("put", "confman/config/prod/shop/host", "prod.db")
     old.upgrade()
     assert old.sources("prod") == own
     assert old.sources("pro") == [("confman:shop (inherited)", {"debug": True})]

@@ -461,7 +461,8 @@ class DoorsTest(Base):
                            ("import?format=json&", {"app/a": "old", **large}),  # no changes
                            ("import?format=json&wait=false&",
                             {"app/a": "old", **dict.fromkeys(large, "1")}),
-                           ("import?format=json&replace=true&prefix=app/c&", {"2": 2}),
+                           ("import?format=json&replace=true&prefix=app/&",
+                            dict(a="old", b="own", c2=2, d="${app/a}+${app/b}")),
                            ("txn?", stored), ("txn?dry_run=true&", stored),
                            ("rollback?dry_run=draft&", dict(key="app/a", revision=then)),
                            ("rollback?", dict(prefix="app/c", revision=then))):

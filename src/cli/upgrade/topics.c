@@ -4,7 +4,7 @@
 
 /* clang-format off */
 const struct topic upgrade_topics[] = {
-    { "0.5", "scripts", "Scripts and programs",
+    { "0.5", "defaults", "Scripts and programs",
       .steps = {
           "Read the breaks of release 0.5 in `CHANGELOG.md`. The safe behaviour is the default, so "
           "the server refuses some requests that it accepted.",
