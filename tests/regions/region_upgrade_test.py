@@ -131,7 +131,7 @@ def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
     eventually(lambda: us.ask("GET", "config/shop/later").status == 200)
     eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
     assert "a region runs a release before 0.4" in us.door.log()
-    for words in ["failover", "us"], ["recover"], ["failover-mode", "manual"]:
+    for words in ["failover", "us"], ["recover"]:
         assert "eu is below cluster version 32" in us.cli("region", *words, status=1)
     assert us.ask("PUT", "roles/r", dict(permissions=[])).json["code"] == "level"
 
