@@ -1190,6 +1190,22 @@ class ProposingPipeline(DirectoryTest):
         (self.dir / "new.yaml").unlink()
         self.assertEqual(propose_and_publish(), ["app/theirs"])
 
+        # A rejected proposal does not claim the name.
+        self.write("new.yaml", configs={"app/rejected": 1})
+        done = json.loads(self.cli("apply", "tree", "--draft", "--json", "--user", "ci:p"))
+        root.post("drafts/%d:reject" % done["draft"], {})
+        (self.dir / "new.yaml").unlink()
+        self.write("other.yaml", configs={"app/other": 1})
+        propose_and_publish()
+        root.set_config("app/rejected", 2, "prod")
+        self.cli("plan", "tree", "--user", "ci:p")
+
+        # What one export has applied is not the next one's, although that cannot remove the entry.
+        (self.dir / ".confman-exported").write_text("# Export 2\n")
+        self.write("other.yaml", configs={"app/third": 1})
+        self.assertIn("app/other", propose_and_publish())
+        self.cli("plan", "tree", "--user", "ci:p")
+
 
 class LostOutput(DirectoryTest):
     def test_the_reader_ends_after_the_plan(self):

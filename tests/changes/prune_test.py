@@ -53,6 +53,14 @@ class PruneTest(CommandTest):
             self.cli("apply", "d")
             self.assertEqual(self.keys(), "abcx")
 
+    def test_what_a_directory_without_an_export_has_applied_stays(self):
+        self.cli("export", "--dir", "other")
+        (self.folder / ".confman-exported").unlink()
+        self.define("a", "b", "c", "x")
+        self.cli("apply", "d")
+        self.cli("apply", "other")
+        self.assertEqual(self.keys(), "abcx")
+
     def test_a_flag_that_stays_is_no_drift(self):
         self.cli("flag", "set", "f", "--percentage", "5")
         self.define("a", "b", "c", "n")

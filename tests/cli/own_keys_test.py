@@ -96,6 +96,10 @@ class Mirror(WithOwnKeys):
                          "pg://db")
         self.assertEqual(self.cli("config", "list", "-e", "prod"),
                          self.cli("config", "list", "-e", "prod", node=self.source))
+        self.cli("schema", "set", "q", '{"maxLength": 1}')
+        self.cli("config", "set", "q", "long", "-e", "prod", node=self.source)
+        self.assertIn("at most", self.mirror("--source-prefix", "confman/config/prod/", "--force",
+                                             status=1).stderr)
         # Other raw writes are still checked.
         self.attempt("put", "confman/config/prod/a/url", "${z/missing}", status=1)
 

@@ -165,6 +165,17 @@ class Identities(Approvers):
         wait_until(lambda: self.root.get(draft)["state_by"] == "schedule", 20, "it is due")
         self.assertIn("deleted or disabled", self.root.get(draft)["why"])
 
+    def test_a_void_schedule_blocks_no_other(self) -> None:
+        gil, later = add_member(self.shop, "gil", "approver"), int(time.time() * 1000) + 3600000
+        first, second = (propose(self.shop.rest["developer"], "shop/twice") for _ in range(2))
+        for draft in first, second:
+            self.shop.rest["approver"].post(draft + ":approve", {})
+        gil.post(first + ":schedule", dict(at=later))
+        self.root.delete("users/gil")
+        self.shop.rest["approver"].post(second + ":schedule", dict(at=later))
+        listed = self.root.get("drafts?state=scheduled")["items"]
+        self.assertEqual(["drafts/%d" % item["id"] for item in listed], [second])
+
     def test_a_recreated_user_revives_no_approval_of_a_wave(self) -> None:
         self.follow(self.shop, "dev")
         rollout = "rollouts/%d" % self.shop.rest["developer"].post(

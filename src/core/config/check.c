@@ -109,6 +109,8 @@ static bool check_references(struct validator *c, struct config *config)
     const char *unreadable = project_reference_error(c->callbacks, c->kv, &written, c->scratch);
     enum err e =
         resolve(r, config->full, config->environment, config->value, config->type, &config->value);
+    if (e == ERR_REFERENCE_UNKNOWN && c->consent->in_parts)
+        return false;
     if (e == ERR_OK) {
         config_check_secret_refs(c, config->full, false);
         if (!unreadable)

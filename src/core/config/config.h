@@ -192,6 +192,7 @@ struct config_write_options {
     /* True for a step of a batch that has passed batch_validate_step. References and schemas are
      * then not checked, because values may be invalid until later steps are written. */
     bool batch_step;
+    bool in_parts;  /* a config may refer to one that a later write brings */
     bool confirmed; /* the caller confirmed a mass deletion */
     /* The caller allows deleting keys that are still referenced, and changing a config's type. */
     bool forced;

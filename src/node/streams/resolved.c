@@ -511,9 +511,11 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
     struct cached_read *c = read_configs(x, v, user, &rollouts);
     if (c->read.err == ERR_AUDIT_FAILING)
         (void)resolved_view_audit_all_secrets(&c->read, u->stream->call);
-    if (needs_quorum(n, v, &c->read))
+    /* Clients do not retry an unknown environment, so a member that may lag must not report one. */
+    bool unknown = starts_in_unknown_environment(n, v);
+    if (needs_quorum(n, v, &c->read) || (unknown && !is_confirmed(n, v)))
         fail(x, v, ERR_NO_LEADER, NULL);
-    else if (starts_in_unknown_environment(n, v))
+    else if (unknown)
         fail(x, v, ERR_UNKNOWN_ENVIRONMENT,
              environment_unknown_message(u->view->scope->environment, &n->turn));
     else if (c->read.pending)

@@ -19,11 +19,8 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_put_time(w, "updated_at", kv_updated_ms(d->record));
     jsonw_put_text(w, "environment", d->environment);
     jsonw_put_number(w, "change_count", d->changes->n);
-    /* The stored state follows only when the draft is due. */
-    bool is_void =
-        d->state == DRAFT_SCHEDULED &&
-        draft_user_has_ended_since(call->world, kv, kv_author(kv, d->state_key), d->state_key);
-    jsonw_put_text(w, "state", draft_state_name(is_void ? DRAFT_FAILED : d->state));
+    enum draft_state state = draft_effective_state(call->world, kv, d);
+    jsonw_put_text(w, "state", draft_state_name(state));
     if (d->state_key) {
         jsonw_put_text(w, "state_by", draft_author(kv, d->state_key));
         jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
@@ -38,10 +35,10 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     }
     if (d->state == DRAFT_PUBLISHED)
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
-    if (d->state == DRAFT_SCHEDULED && !is_void)
+    if (state == DRAFT_SCHEDULED)
         jsonw_put_time(w, "publish_at", d->at_ms);
-    rollout_write_redacted_reason(w, call, "why", is_void ? SPAN(DRAFT_SCHEDULER_ENDED) : d->why,
-                                  arena);
+    rollout_write_redacted_reason(w, call, "why",
+                                  state != d->state ? SPAN(DRAFT_SCHEDULER_ENDED) : d->why, arena);
 }
 
 static void events_write(struct jsonw *w, const struct draft *d, const char *const *not_counted)
@@ -271,7 +268,8 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         }
         l->bytes += d.record->value_size;
         l->last = d.id;
-        if ((ask->state.len && !span_equal(ask->state, draft_state_name(d.state))) ||
+        if ((ask->state.len && !span_equal(ask->state, draft_state_name(draft_effective_state(
+                                                           call->world, kv, &d)))) ||
             !draft_matches_environment(&d, ask->environment) || !changes_project(&d, ask->project))
             continue;
         jsonw_object(w);

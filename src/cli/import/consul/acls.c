@@ -181,7 +181,8 @@ static bool is_first_time(struct acls *x, const char *name)
 
 static enum role_state state_of(const struct acls *x, struct span role)
 {
-    return json_integer_value(json_object_getn(x->planned, (const char *)role.data, role.len));
+    return (enum role_state)json_integer_value(
+        json_object_getn(x->planned, (const char *)role.data, role.len));
 }
 
 static const char *hash_permissions(struct migration *m, struct span permissions)

@@ -27,6 +27,9 @@ static bool next_entry(struct span *rest, struct entry *e)
 
 /* Two exports of a project have the same name. An entry that names no real object tells which of
  * them the record is about. */
+#define ORIGIN_NONE SPAN("confman/" DIRECTORY_ORIGIN "00000000") /* no export; not stored */
+#define ORIGIN_MIXED SPAN("confman/" DIRECTORY_ORIGIN "mixed")
+
 static bool is_origin(struct span key)
 {
     return span_starts(key, SPAN("confman/" DIRECTORY_ORIGIN));
@@ -68,7 +71,7 @@ static struct span origin_of(const struct directory_request *q, struct arena *ar
     for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
         if (span_starts(q->objects->items[i].text, SPAN(DIRECTORY_ORIGIN)))
             return ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
-    return SPAN_NONE;
+    return ORIGIN_NONE;
 }
 
 static int64_t checksum_of(const struct change *x)
@@ -255,11 +258,13 @@ static void write_applied(struct jsonw *w, const struct directory_request *q, co
         kv_get(kv, ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name), 0);
     struct change_set own = { .n = 0 };
     struct entry e;
+    struct span origin = ORIGIN_NONE;
     for (struct span rest = as_change(record).value; next_entry(&rest, &e);) {
         change_set_add_item(&own, arena)->key = e.key;
-        if (is_origin(e.key) && !span_equal(e.key, origin_of(q, arena)))
-            own.n = rest.len = 0;
+        origin = is_origin(e.key) ? e.key : origin;
     }
+    if (!span_equal(origin, origin_of(q, arena)))
+        own.n = 0;
     change_set_sort_by_key(&own, arena);
     jsonw_put_array(w, "applied");
     for (uint32_t i = 0; i < q->absent->n; i++) {
@@ -294,7 +299,7 @@ void directory_write_check(struct jsonw *w, struct directory_request *q, const s
     jsonw_put_number(w, "checked_ms", c->now_ms);
     if (q->absent)
         write_applied(w, q, kv, arena);
-    if (q->objects)
+    if (q->objects && !q->absent)
         write_open_draft(w, q, kv, user, arena);
 }
 
@@ -344,10 +349,21 @@ static void add_new_entries(struct recorder *r, struct buf *b)
     }
 }
 
+/* A record that keeps entries of another export belongs to neither. */
+static struct span next_origin(const struct recorder *r, struct span stored, bool has_leftovers,
+                               struct arena *arena)
+{
+    struct span own = origin_of(r->q, arena);
+    if (!r->renewed || span_equal(own, stored))
+        return stored;
+    return has_leftovers ? ORIGIN_MIXED : own;
+}
+
 static struct span rewrite(struct recorder *r, struct span rest, bool own, struct arena *arena)
 {
     struct entry e;
-    struct span origin = SPAN_NONE;
+    struct span origin = ORIGIN_NONE;
+    bool has_leftovers = false;
     struct buf b;
     buf_open(&b, arena->alloc);
     while (next_entry(&rest, &e)) {
@@ -358,16 +374,18 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
         struct change *x = change_set_find(&r->defined, e.key);
         /* An object keeps its entry while its deletion is only proposed. */
         bool leaves = own ? !x && !change_set_find(&r->q->changes, e.key) : x && r->q->forced;
-        if (leaves && may_change(r, e.key, false))
+        if (leaves && may_change(r, e.key, own && !kv_get(r->kv, e.key, 0)))
             continue;
+        has_leftovers |= leaves;
         add_entry(&b, own && !leaves && may_change(r, e.key, true) ? renew(r, e) : e);
         if (x)
             x->there = true;
     }
-    if (own)
+    if (own) {
         add_new_entries(r, &b);
-    origin = own && r->renewed ? origin_of(r->q, arena) : origin;
-    if (b.len && origin.len)
+        origin = next_origin(r, origin, has_leftovers, arena);
+    }
+    if (b.len && !span_equal(origin, ORIGIN_NONE))
         add_entry(&b, (struct entry){ .key = origin });
     return arena_take(arena, &b);
 }

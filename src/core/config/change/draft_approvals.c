@@ -59,6 +59,15 @@ bool draft_user_has_ended_since(const struct config_callbacks *callbacks, const 
            (m && journal_has_deletion(m->journal, user, act->mod_revision));
 }
 
+enum draft_state draft_effective_state(const struct config_callbacks *callbacks,
+                                       const struct kv *kv, const struct draft *d)
+{
+    bool ended =
+        d->state == DRAFT_SCHEDULED &&
+        draft_user_has_ended_since(callbacks, kv, kv_author(kv, d->state_key), d->state_key);
+    return ended ? DRAFT_FAILED : d->state;
+}
+
 /* ---- authors ---- */
 
 void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,

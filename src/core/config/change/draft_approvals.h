@@ -13,6 +13,10 @@ struct span draft_caller(const struct config_callbacks *callbacks);
 /* True if the user has been deleted or disabled since `act` was written. */
 bool draft_user_has_ended_since(const struct config_callbacks *callbacks, const struct kv *kv,
                                 struct span user, const struct kv_version *act);
+/* Returns DRAFT_FAILED for a schedule whose user has ended. The stored state follows when it is
+ * due. */
+enum draft_state draft_effective_state(const struct config_callbacks *callbacks,
+                                       const struct kv *kv, const struct draft *d);
 #define DRAFT_SCHEDULER_ENDED "the user who scheduled it has been deleted or disabled since"
 
 /* Returns the users who had seen a key of one of the draft's authors. */

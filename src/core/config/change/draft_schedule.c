@@ -1,6 +1,7 @@
 /* Reads the schedule of drafts: when each is due, and which flags it will change. */
 #include "base/check.h"
 #include "base/number.h"
+#include "core/config/change/draft_approvals.h"
 #include "core/config/config_int.h"
 #include "core/flagset/flagset.h"
 
@@ -99,7 +100,8 @@ struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena
 
 static void note_rival(struct walk *w, const struct draft *d, const struct change *x)
 {
-    if (d->id != w->own && change_set_find(w->changes, x->key))
+    if (d->id != w->own && change_set_find(w->changes, x->key) &&
+        draft_effective_state(w->changes->world, w->kv, d) == DRAFT_SCHEDULED)
         w->rival = d->id;
 }
 

@@ -381,7 +381,7 @@ static enum err check_way(struct raw_check *c, struct raw_write *w, const struct
     for (size_t i = 0; i < n; i++)
         puts |= txn.success[i].type == KV_OP_PUT;
     /* A mirror copies valid configs in parts, so their references are valid only at the end. */
-    c->options.batch_step = w->mirrors && is_administrator(c->world);
+    c->options.in_parts = c->options.forced = w->mirrors && is_administrator(c->world);
     enum err e = w->over ? ERR_REFERENCE_LIMIT
                          : config_validate_txn(c->world, &c->options, c->kv, &txn, c->arena,
                                                small ? &compares : NULL, &errors);
