@@ -32,7 +32,7 @@ async function connect(key, host) {
       text = lines.pop();
       for (const line of lines.filter((x) => x.startsWith("data: "))) {
         const message = JSON.parse(line.slice("data: ".length));
-        stream ||= message.stream;
+        stream = stream || message.stream;
         if (message.type !== "view" || instance.frozen) continue;
         const ack = JSON.stringify({ type: "ack", revision: message.revision });
         await fetch(`${SHOP}/v1/subscribe/${stream}`, { method: "POST", headers, body: ack });
