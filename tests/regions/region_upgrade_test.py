@@ -133,7 +133,7 @@ def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
     assert "a region runs a release before 0.4" in us.door.log()
     for words in ["failover", "us"], ["recover"]:
         assert "eu is below cluster version 32" in us.cli("region", *words, status=1)
-    assert us.ask("PUT", "roles/r", dict(permissions=[])).json["code"] == "level"
+    us.do("PUT", "roles/r", dict(permissions=[]))
 
     eu.do("PUT", "config/shop/host?environment=prod", dict(value="prod.db"))
     upgrade(eu)
