@@ -141,6 +141,13 @@ static bool must_keep_labels(const struct import_state *m)
     return m->kind->read == import_read_spring_cloud_config && !(m->below && m->below[0]);
 }
 
+static void write_unit(const struct import_state *m, const char *id, struct buf *body)
+{
+    buf_text(body, has_flags(id) ? "{\"flags\":" : "");
+    import_encode_values_as_json(json_object_get(m->h.units, id), body);
+    buf_text(body, has_flags(id) ? "}" : "");
+}
+
 /* Sends one environment's configs or flags to /v1/import. If `how` has the bit SHOW, prints the
  * changes. Otherwise adds their number to *changed. */
 static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
@@ -164,9 +171,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
         path_query(&path, "new_environment", "true");
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
-    buf_text(&body, flags ? "{\"flags\":" : "");
-    import_encode_values_as_json(json_object_get(m->h.units, id), &body);
-    buf_text(&body, flags ? "}" : "");
+    write_unit(m, id, &body);
     cli_suppress_http_errors_containing(retypes ? "unknown query parameter" : NULL);
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
                             : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
