@@ -110,7 +110,7 @@ OWN = [("confman:prod/shop", {"host": "prod.db"})]
 
 
 def sources(region):
-    found = region.ask("GET", "/spring/shop/prod").json["propertySources"]
+    found = region.door.rest.ask("GET", "/spring/shop/prod").json["propertySources"]
     return [(s["name"], s["source"]) for s in found if s["source"]]
 
 

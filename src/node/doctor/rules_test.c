@@ -32,6 +32,7 @@ static void reset(void)
                                                .client = "host:2",
                                                .voter = true,
                                                .version = 12,
+                                               .backups_leave = true,
                                                .reported = true };
         c.members[i].facts = (struct peer_facts){ .wall_ms = c.now_ms,
                                                   .release = SPAN("1"),
@@ -230,6 +231,7 @@ TEST(doctor_backups)
 TEST(doctor_copies_off_the_members)
 {
     reset();
+    a->backups_leave = b->backups_leave = z->backups_leave = false;
     c.seal_key_lacks_copy = true;
     EXPECT(!says(PROBLEMS) && says("Backups exist only on") && says("seal confirm-copy"));
     a->backups_leave = true;
@@ -238,6 +240,7 @@ TEST(doctor_copies_off_the_members)
     c.seal_key_lacks_copy = false;
     EXPECT(!says(PROBLEMS) && !says("only on the members"));
     reset();
+    a->backups_leave = false;
     c.n_members = c.leader = 1;
     c.seal_key_lacks_copy = true;
     EXPECT(!says("only on the members"));

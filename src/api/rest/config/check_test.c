@@ -28,8 +28,8 @@ static enum err check(struct drive *d, const struct wanted *w, size_t n,
     struct kv_txn txn = txn_of(d, w, n), guards = { 0 };
     *faults = (struct config_errors){ 0 };
     enum err e = config_validate_txn(&d->world, consent, d->m.kv, &txn, &d->arena, &guards, faults);
-    CHECK(e != ERR_OK ||
-          (guards.n_compares == 2 && txn.n_compares == 2 && kv_compares_hold(d->m.kv, &guards)));
+    CHECK(e != ERR_OK || (guards.n_compares >= 2 && txn.n_compares == guards.n_compares &&
+                          kv_compares_hold(d->m.kv, &guards)));
     return e;
 }
 

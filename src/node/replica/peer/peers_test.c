@@ -632,7 +632,7 @@ TEST(peers_choose_the_newest_version_that_both_speak)
     EXPECT(strstr(bench.seen[1].text, "the caller speaks 1 to 1, the called one 2 to 2"));
     EXPECT(strstr(bench.seen[2].text, "the caller speaks 2 to 2, the called one 1 to 1"));
     for (int i = 1; i < NODES; i++)
-        EXPECT(strstr(bench.seen[i].text, "speaks 1 as well as 2 on every member"));
+        EXPECT(strstr(bench.seen[i].text, "is too old"));
     for (uint64_t i = 0; i < 2; i++)
         EXPECT(forward(0, 1, i, 100) && forward(0, 2, i, 100));
     EXPECT(run(frames_came) && bench.seen[1].in_order && bench.seen[2].in_order);
