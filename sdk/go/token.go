@@ -60,7 +60,7 @@ func readToken(path string) (string, error) {
 }
 
 func cleanToken(token, origin string) (string, error) {
-	if token = strings.TrimSpace(token); token == "" {
+	if token = strings.TrimSpace(strings.TrimPrefix(token, "\uFEFF")); token == "" {
 		return "", errors.New(origin + " is empty")
 	}
 	if !isPrintable(token) {

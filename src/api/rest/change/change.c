@@ -59,6 +59,8 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "dry_run", c->dry_run);
     change_write_counts(w, c);
+    if (c->partial)
+        jsonw_put_number(w, "left", 0);
     if (c->dry_run && c->digest)
         jsonw_put_text(w, "plan", change_set_digest_text(c, arena));
     jsonw_put_number_if_set(w, "batch", c->batch);

@@ -44,7 +44,8 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     const struct {
         const char *name;
         bool *out;
-    } all[] = { { "nested", &a->import->nested },
+    } all[] = { { "partial", &c->partial },
+                { "nested", &a->import->nested },
                 { "numbers_as_text", &a->import->numbers_as_text },
                 { "references_as_text", &a->import->references_as_text },
                 { "replace", &a->import->replace },
@@ -59,13 +60,13 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
-        *a->detail = "nested, numbers_as_text, references_as_text, replace, retype, "
+        *a->detail = "partial, nested, numbers_as_text, references_as_text, replace, retype, "
                      "new_environment, confirm and force must be true or false";
         return query_parse_bool(value, all[i].out);
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "if_plan nested numbers_as_text references_as_text select replace retype keep "
+        "if_plan partial nested numbers_as_text references_as_text select replace retype keep "
         "new_environment confirm force wait";
     return ERR_BAD_REQUEST;
 }
