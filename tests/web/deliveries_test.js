@@ -27,7 +27,7 @@ async function connect(key, host) {
   async function follow() {
     let text = "",
       stream = "";
-    for await (const part of body.pipeThrough(new TextDecoderStream())) {
+    for await (const part of body.pipeThrough(new globalThis.TextDecoderStream())) {
       const lines = (text + part).split("\n");
       text = lines.pop();
       for (const line of lines.filter((x) => x.startsWith("data: "))) {
