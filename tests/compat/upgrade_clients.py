@@ -40,7 +40,8 @@ def flags(c: Production) -> Client:
 
     def is_off(m: Member, n: int) -> bool:
         path = f"/ofrep/v1/evaluate/flags/shop.f{n}"
-        return m.rest.ask("POST", path, CONTEXT, token=c.keys["app"]).json.get("value") is False
+        answer = m.rest.ask("POST", path, CONTEXT, token=c.keys["app"])
+        return answer.json.get("reason") == "DISABLED"
     return Client("flag: set, switch off", c.members, write, is_off)
 
 
