@@ -34,12 +34,14 @@ def drafts(c: Production) -> Client:
 def flags(c: Production) -> Client:
     def write(m: Member, n: int) -> None:
         flag = {"kind": "flag", "key": f"shop.f{n}", "environment": "dev"}
-        for change in dict(flag, value=dict(FLAG, offVariant="off")), dict(flag, op="disable"):
+        value = dict(FLAG, metadata={"offVariant": "off"})
+        for change in dict(flag, value=value), dict(flag, op="disable"):
             accepted(m.rest.ask("POST", "txn", {"changes": [change]}, user="ann:pw"))
 
     def is_off(m: Member, n: int) -> bool:
         path = f"/ofrep/v1/evaluate/flags/shop.f{n}"
-        return m.rest.ask("POST", path, CONTEXT, token=c.keys["app"]).json.get("value") is False
+        answer = m.rest.ask("POST", path, CONTEXT, token=c.keys["app"])
+        return answer.json.get("reason") == "DISABLED"
     return Client("flag: set, switch off", c.members, write, is_off)
 
 

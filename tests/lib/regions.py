@@ -110,6 +110,9 @@ class Federation(contextlib.ExitStack):
             if r is self.regions[0] and not fenced and \
                     r.get("regions").get("failover", {}).get("mode") == "manual":
                 r.do("POST", "regions:failover-mode", dict(mode="unfenced"))
+        # The home writes this key on its own, which would disturb a test that counts writes.
+        if all(r.get("cluster")["level"] >= 33 for r in self.regions):
+            eventually(lambda: self.regions[0].count("confman/migrated"), "the key is written")
         self.settle()
         return self.regions
 

@@ -106,7 +106,7 @@ class Table(unittest.TestCase):
         def rule() -> tuple[str, list[str]]:
             self.all.settle()
             eventually(lambda: any(prefix(r, "staff/")["writable"] for r in (us, eu)))
-            return prefix(eu, "staff/")["policy"], prefix(eu, "staff/")["regions"]
+            return prefix(eu, "staff/")["policy"], sorted(prefix(eu, "staff/")["regions"])
         eu.cli("region", "share", "staff/", "replicated", "eu", "us")
         eu.cli("put", "staff/ann", "Oslo")
         for region, policy in (eu, "home"), (ap, "replicated"):
@@ -115,7 +115,7 @@ class Table(unittest.TestCase):
             assert rule() == (policy, ["eu", "us"])
         self.assertEqual(ap.ask("GET", "keys/staff/ann").status, 421)
         eu.do("POST", "regions:share?force=true", dict(prefix="staff/", regions=["*"]))
-        assert rule() == ("replicated", ["eu", "us", "ap"])
+        assert rule() == ("replicated", ["ap", "eu", "us"])
         ap.sees("staff/ann", "Oslo")
 
     def test_a_prefix_is_corrected(self):

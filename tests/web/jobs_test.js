@@ -183,7 +183,9 @@ module.exports = {
 
   job_find_a_change_and_undo_it: job("root", 5, async (page) => {
     await go(page, "Timeline");
-    const then = new Date(Date.now() - (180 + new Date().getTimezoneOffset()) * 60e3);
+    // The server's history was written just before this process started.
+    const minutes = 180 + new Date().getTimezoneOffset();
+    const then = new Date(performance.timeOrigin - minutes * 60e3);
     await page.enter("Around", then.toISOString().slice(0, 16));
     await rows(page)
       .first()

@@ -334,8 +334,9 @@ static int run(struct params *p)
     /* a crash may have left the directory without an identity till now */
     test_copy_disable_production_settings(p);
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
+    /* A partly opened node cannot be closed, so skip the check for leaks at exit. */
     if (!n)
-        return 1;
+        _exit(1);
     loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);
     struct location_watch w = { .timer = { .callback = watch_location, .context = &w }, .node = n };
     watch_location(&w);
