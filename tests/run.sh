@@ -168,7 +168,7 @@ stage_check() {
 # COMPAT_PARTS selects parts, and COMPAT_TESTS tests as pytest -k does.
 stage_compat() {
     step build $make MODE=quick build/quick/confman || return
-    for part in ${COMPAT_PARTS:-data upgrade manual manual_old_cli sdks}; do
+    for part in ${COMPAT_PARTS:-data old_logs upgrade manual manual_old_cli sdks}; do
         compat "$part" -k "${COMPAT_TESTS:-}" && grep '^| ' "$logs/$part.log"
     done
 }

@@ -1,6 +1,7 @@
 """Runs one part of `make compat`. Further arguments go to pytest.
 
     data             today's binary opens each release's data; the changelog has each difference
+    old_logs         it replays what each release writes with three members, also at held versions
     upgrade          rolling upgrades from the last release
     manual           the examples of the last release's manual, with today's binary
     manual_old_cli   the same, with that release's command line and today's server
@@ -20,10 +21,10 @@ import tempfile
 
 from compat import differences
 from lib.node import ROOT, confman_bin
-from lib.release import LAST, make
+from lib.release import LAST, RELEASES, make
 
 HERE = pathlib.Path(ROOT, "tests", "compat")
-PARTS = ("data", "upgrade", "manual", "manual_old_cli", "sdks")
+PARTS = ("data", "old_logs", "upgrade", "manual", "manual_old_cli", "sdks")
 PARALLEL = ["-n", str((os.cpu_count() or 1) + 1)]
 # Each of the last three runs many blocks of the manual, and ends at the first that fails.
 MANUAL_TESTS = ["tests/pages.py", "tests/cluster/recipes_test.py",
@@ -89,6 +90,11 @@ def main() -> int:
         return pytest(pathlib.Path(ROOT), [*PARALLEL, "--dist", "load", str(HERE),
                                            *options.arguments])
     LAST.binary()   # The build must not count against a test's time limit.
+    if options.part == "old_logs":
+        for release in RELEASES.values():
+            release.binary()
+        return pytest(pathlib.Path(ROOT), [*PARALLEL, "--dist", "load", "-raP",
+                                           str(HERE / "old_logs.py"), *options.arguments])
     if options.part == "upgrade":
         return pytest(pathlib.Path(ROOT), ["-s", str(HERE / "rolling_upgrade.py"),
                                            *options.arguments])
