@@ -89,6 +89,7 @@ bool flagset_read(struct span text, struct arena *arena, struct fval *def); /* F
 /* Returns the list of arguments if the rule's operation is `name`, or NULL. */
 const struct fval *flagset_arguments(const struct fval *rule, const char *name);
 /* Appends the rule `text` as JSONLogic. Returns what is wrong with it, or NULL. */
-const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out);
+const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
+                               struct buf *out);
 /* Returns a single comparison in such words, or NULL. */
 const char *flagset_describe_rule(const struct fval *rule, struct arena *arena);

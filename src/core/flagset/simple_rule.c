@@ -1,5 +1,6 @@
 /* Translates between simple rules such as "country in DE,AT and plan = pro" and JSONLogic. It uses
  * only operations that flagd's providers know too. */
+#include "core/flagset/simple_rule.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -85,8 +86,27 @@ static struct span list_of(struct span s, struct arena *arena)
     return valid ? list : SPAN_NONE;
 }
 
-static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
+static bool parse_segment(struct span s, struct span project, struct arena *arena, struct buf *out)
 {
+    bool negated = span_starts(s, SPAN("not "));
+    s = trimmed(span_from(s, negated ? 4 : 0));
+    if (!span_starts(s, SPAN("segment ")))
+        return false;
+    s = trimmed(span_from(s, 8));
+    struct span name = value_of(s, false, arena), prefix = ARENA_JOIN(arena, project, SPAN("."));
+    if (!name.len)
+        return false;
+    if (project.len && s.data[0] != '"' && !span_starts(s, prefix))
+        name = value_of(ARENA_JOIN(arena, prefix, s), false, arena);
+    buf_format(out, negated ? "{\"!\":[{\"$ref\":%.*s}]}" : "{\"$ref\":%.*s}", SPAN_ARG(name));
+    return true;
+}
+
+static bool parse_condition(struct span s, struct span project, struct arena *arena,
+                            struct buf *out)
+{
+    if (parse_segment(s, project, arena, out))
+        return true;
     const struct comparison *c = comparisons;
     struct span name = span_of(s.data, length_before(s, " !=<>"));
     s = trimmed(span_from(s, name.len));
@@ -114,7 +134,8 @@ static bool parse_condition(struct span s, struct arena *arena, struct buf *out)
     return value.len && (!dated || from || strcmp(c->word, "<") == 0);
 }
 
-const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf *out)
+const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
+                               struct buf *out)
 {
     char why[FLAG_WHY_MAX];
     struct fval rule;
@@ -124,7 +145,7 @@ const char *flagset_parse_rule(struct span text, struct arena *arena, struct buf
     buf_open(&b, arena->alloc);
     for (struct span rest = text; rest.data && valid;) {
         buf_text(&b, n++ ? "," : "");
-        valid = parse_condition(cut(&rest, SPAN(" and ")), arena, &b);
+        valid = parse_condition(cut(&rest, SPAN(" and ")), project, arena, &b);
     }
     struct span json = arena_take(arena, &b);
     json = n > 1 ? ARENA_JOIN(arena, SPAN("{\"and\":["), json, SPAN("]}")) : json;
@@ -144,7 +165,11 @@ const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
 {
     const struct fval *versions = flagset_arguments(rule, "sem_ver"), *list = versions, *name;
     const struct comparison *c = comparisons;
+    const struct fval *negated = flagset_arguments(rule, "!");
+    const struct fval *segment = fval_find(negated && negated->n ? negated->items : rule, SPAN("$ref"));
     struct buf b;
+    if (segment)
+        return arena_format(arena, span_contains(fval_span(segment), SPAN(".")) ? "%ssegment %.*s" : "%ssegment \"%.*s\"", negated ? "not " : "", SPAN_ARG(fval_span(segment)));
     while (c->word && !(versions ? list->n == 3 && span_is(fval_span(&list->items[1]), c->word)
                                  : (list = flagset_arguments(rule, c->operation)) && list->n == 2))
         c++;
@@ -164,4 +189,58 @@ const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
         v->type == FVAL_TEXT ? buf_span(&b, fval_span(v)) : fval_write(v, &b);
     }
     return arena_take_text(arena, &b);
+}
+
+const char *flagset_parse_rules(const struct jdoc *texts, struct span project, struct arena *arena,
+                                struct span *out)
+{
+    const char *refusal = NULL;
+    struct buf b;
+    if (!jdoc_is(texts, JDOC_ARRAY) || !texts->n)
+        return "rules must be a list of at least one string";
+    buf_open(&b, arena->alloc);
+    buf_text(&b, texts->n > 1 ? "{\"or\":[" : "");
+    for (uint32_t i = 0; i < texts->n && !refusal; i++) {
+        buf_text(&b, i ? "," : "");
+        refusal = texts->items[i].type != JDOC_STRING || !texts->items[i].text.len
+                      ? "each rule must be a string that is not empty"
+                      : flagset_parse_rule(texts->items[i].text, project, arena, &b);
+    }
+    buf_text(&b, texts->n > 1 ? "]}" : "");
+    *out = arena_take(arena, &b);
+    return refusal;
+}
+
+static struct span describe_all(const struct fval *rule, struct arena *arena)
+{
+    const struct fval *all = flagset_arguments(rule, "and");
+    struct span text = SPAN_NONE;
+    for (uint32_t i = 0; i < (all ? all->n : 1); i++) {
+        const char *one = flagset_describe_rule(all ? &all->items[i] : rule, arena);
+        if (!one)
+            return SPAN_NONE;
+        text = ARENA_JOIN(arena, text, span_text(i ? " and " : ""), span_text(one));
+    }
+    return text;
+}
+
+const struct span *flagset_describe_rules(const struct fval *condition, struct span project,
+                                          struct arena *arena, size_t *n)
+{
+    const struct fval *any = flagset_arguments(condition, "or");
+    *n = any ? any->n : 1;
+    struct span *texts = ARENA_ARRAY(arena, struct span, *n + 1);
+    for (size_t i = 0; i < *n; i++) {
+        const struct fval *rule = any ? &any->items[i] : condition;
+        char why[FLAG_WHY_MAX];
+        struct fval again;
+        struct buf b;
+        texts[i] = describe_all(rule, arena);
+        buf_open(&b, arena->alloc);
+        bool valid = texts[i].len && !flagset_parse_rule(texts[i], project, arena, &b);
+        if (fval_read(arena_take(arena, &b), arena, &again, why) != ERR_OK || !valid ||
+            !fval_same(rule, &again))
+            *n = 0;
+    }
+    return texts;
 }

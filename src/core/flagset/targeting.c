@@ -354,6 +354,7 @@ static bool is_list_of_texts(const struct jdoc *list)
 struct update {
     struct fval share; /* a number, or null if the change names none */
     const struct jdoc *users, *rules;
+    struct span project;
 };
 
 static const char *read_update(const struct jdoc *change, struct arena *arena, struct update *u)
@@ -385,7 +386,7 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
         return NULL;
     buf_open(&b, arena->alloc);
     for (uint32_t i = 0; i < u->rules->n && !refusal; i++) {
-        refusal = flagset_parse_rule(u->rules->items[i].text, arena, &b);
+        refusal = flagset_parse_rule(u->rules->items[i].text, u->project, arena, &b);
         buf_span(&b, then);
     }
     p->rules = arena_take(arena, &b);
@@ -425,7 +426,8 @@ static bool stays_short(const struct plan *p, double percentage)
            !means_on(p, p->fallback);
 }
 
-const char *flagset_update(struct span *definition, const struct jdoc *change, struct arena *arena)
+const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
+                           struct arena *arena)
 {
     struct span text = definition->len ? *definition : SPAN("{}");
     struct update u;
@@ -434,6 +436,7 @@ const char *flagset_update(struct span *definition, const struct jdoc *change, s
     const char *refusal = read_update(change, arena, &u);
     if (refusal)
         return refusal;
+    u.project = project;
     if (!flagset_read(text, arena, &stored) ||
         !read_plan(flagset_switch_on(text, arena), arena, &p))
         return "the flag's definition is damaged; write it again";

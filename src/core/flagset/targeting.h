@@ -11,8 +11,10 @@
 const char *flagset_audience(struct span definition, struct arena *arena);
 
 /* Applies the fields "percentage", "users" and "rules" of `change` to *definition, which is empty
- * for a new flag. Returns why that is not possible, or NULL. */
-const char *flagset_update(struct span *definition, const struct jdoc *change, struct arena *arena);
+ * for a new flag. `project` owns the flag, or is empty. Returns why that is not possible, or
+ * NULL. */
+const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
+                           struct arena *arena);
 
 /* Returns a warning if `after` lacks parts of `before` and has no field for them, or NULL. */
 const char *flagset_dropped(struct span before, struct span after, struct arena *arena);

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/targeting.h"
+#include "core/project/project.h"
 
 static bool is_op(const struct jdoc *item, const char *op)
 {
@@ -199,11 +200,13 @@ static struct span switched_off(struct rest_call *call, const struct kv *kv, str
     return off.len ? off : flagset_disable(definition, arena);
 }
 
-static const char *update(struct rest_call *call, const struct jdoc *item, struct span key,
-                          struct span *definition, struct arena *arena)
+static const char *update(struct rest_call *call, const struct kv *kv, const struct jdoc *item,
+                          struct span key, struct span *definition, struct arena *arena)
 {
     struct span before = *definition;
-    const char *refusal = flagset_update(definition, item, arena), *state = NULL;
+    struct span project = project_name_of(jdoc_get_text(item, "key"));
+    project = project.len && project_exists(kv, project) ? project : SPAN_NONE;
+    const char *refusal = flagset_update(definition, item, project, arena), *state = NULL;
     if (refusal || flagset_is_killed_but_on(*definition, arena))
         return refusal;
     if (flagset_is_flag_switched_off(*definition, arena))
@@ -245,7 +248,7 @@ static enum err plan_operation(struct rest_call *call, const struct kv *kv, cons
     if (e != ERR_OK)
         return e;
     if (updates)
-        refusal = update(call, item, key, &definition, arena);
+        refusal = update(call, kv, item, key, &definition, arena);
     else
         definition = switches_off(item) ? switched_off(call, kv, key, own, definition, arena)
                                         : flagset_switch_on(definition, arena);
