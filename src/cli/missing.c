@@ -15,6 +15,11 @@ static bool is_about_flags(const struct options *o)
     return strcmp(o->of->name, "flag") == 0;
 }
 
+static bool is_about_segments(const struct options *o)
+{
+    return strcmp(o->of->name, "segment") == 0;
+}
+
 /* Requests `path`, and returns true if the named list in the response is empty and was not filtered
  * by permissions. Closes path. */
 static bool is_empty(const struct options *o, struct buf *path, const char *list)
@@ -33,9 +38,9 @@ bool cli_config_or_flag_has_no_history(const struct options *o, const char *envi
                                        const char *name)
 {
     struct buf path;
-    bool flag = is_about_flags(o);
+    bool flag = is_about_flags(o) || is_about_segments(o);
     buf_open(&path, &cli_heap);
-    buf_text(&path, flag ? "/v1/flags/" : "/v1/history/");
+    buf_text(&path, is_about_segments(o) ? "/v1/segments/" : flag ? "/v1/flags/" : "/v1/history/");
     path_add(&path, name, flag ? "" : "/");
     buf_text(&path, flag ? "?history=true" : "?own=true&limit=1");
     path_query(&path, "environment", environment);
@@ -55,7 +60,7 @@ bool cli_prefix_has_no_keys(const struct options *o, const char *environment, co
 
 int cli_print_no_history_message(const struct options *o, int exit_status, const char *name)
 {
-    const char *kind = is_about_flags(o) ? "flag" : "config";
+    const char *kind = is_about_flags(o) || is_about_segments(o) ? o->of->name : "config";
     const char *environment = option_text(o, "environment");
     return cli_error(exit_status,
                      "%s%s %s has no history in environment %s; `confman %s list%s%s` shows the "

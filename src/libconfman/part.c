@@ -2,6 +2,7 @@
 #include <stdlib.h>
 #include "base/hash.h"
 #include "libconfman/confman_int.h"
+#include "wire/jdoc/jdoc.h"
 
 struct part *part_open(void)
 {
@@ -77,13 +78,27 @@ long part_flag(const struct part *p, struct span name)
     return -1;
 }
 
+/* Each segment is parsed alone, because together they may exceed the limits of fval_read. */
 static const struct fval *shared_rules(struct part *p)
 {
-    struct fval *v = ARENA_NEW(&p->arena, struct fval);
+    struct jdoc *root;
+    struct jdoc_fault fault;
     char why[FLAG_WHY_MAX];
-    if (!p->shared.len || fval_read(p->shared, &p->arena, v, why) != ERR_OK)
+    if (!p->shared.len || jdoc_read(p->shared, &p->arena, &root, &fault) != ERR_OK)
         return NULL;
-    return fval_find(v, SPAN("$evaluators"));
+    const struct jdoc *rules = jdoc_get_typed(root, "$evaluators", JDOC_OBJECT);
+    if (!rules)
+        return NULL;
+    struct fval_member *members = ARENA_ARRAY(&p->arena, struct fval_member, rules->n + 1);
+    struct fval *v = ARENA_NEW(&p->arena, struct fval);
+    *v = (struct fval){ .type = FVAL_OBJECT, .members = members };
+    for (uint32_t i = 0; i < rules->n; i++) {
+        struct fval_member *m = &members[v->n];
+        m->name = rules->items[i].name;
+        m->raw = jdoc_serialize(&rules->items[i], &p->arena);
+        v->n += fval_read(m->raw, &p->arena, &m->value, why) == ERR_OK;
+    }
+    return v;
 }
 
 struct part *part_flags(const struct known *known, size_t n, struct span shared, int64_t revision)

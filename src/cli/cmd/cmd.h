@@ -38,7 +38,7 @@ const struct cli_term *cli_find_term(const char *word); /* also by its plural; N
 extern const struct cli_command project_command, config_command, environment_command, run_command,
     deliveries_command, diff_command, apply_command, plan_command, validate_command,
     rollback_command, promote_command, draft_command, rollout_command, import_command,
-    export_command, batch_command, schema_command, guard_command, flag_command, secret_command,
+    export_command, batch_command, schema_command, guard_command, flag_command, segment_command, secret_command,
     database_command, rotation_command, service_command, agent_command, mesh_command, put_command,
     get_command, del_command, watch_command, txn_command, lease_command, lock_command,
     elect_command, compact_command, context_command, login_command, logout_command, whoami_command,
@@ -80,6 +80,11 @@ bool cli_is_directory(const char *path);
 /* Runs `draft publish ID --rollout`. */
 int cli_roll_out_draft(const struct options *o, struct arena *arena);
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);
+int cli_run_flag_history_command(const struct options *o, struct arena *arena);
+/* Appends the segments of --environment to `items`. If `shared` is not NULL, *shared becomes an
+ * object of the shared ones, or stays NULL if the user may not read them. */
+int cli_read_segments(const struct options *o, const char *prefix, bool own, int64_t revision,
+                      json_t *items, json_t **shared);
 int cli_run_flag_export_command(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);
 void cli_print_who_can(const struct json_t *answer);

@@ -52,7 +52,7 @@ const struct cli_command *const cli_commands[] = {
     &diff_command, &promote_command, &apply_command, &rollback_command, &draft_command,
     &rollout_command,
     &import_command, &export_command, &validate_command, &plan_command, &batch_command,
-    &schema_command, &guard_command, &flag_command, &secret_command, &rotation_command,
+    &schema_command, &guard_command, &flag_command, &segment_command, &secret_command, &rotation_command,
     &database_command, &service_command,
     &agent_command, &sync_command,
     &mesh_command, &put_command, &get_command, &del_command, &watch_command,

@@ -484,7 +484,7 @@ static void expand_change(const struct options *o, struct jdoc *change, struct a
 {
     struct span kind = jdoc_get_text(change, "kind"), project = span_text(o->project);
     struct jdoc *key = jdoc_at(change, SPAN("/key"), arena);
-    bool is_flag = span_is(kind, "flag");
+    bool is_flag = span_is(kind, "flag") || span_is(kind, "segment");
     if (jdoc_is(key, JDOC_STRING) && key->text.len &&
         !is_full_name(o, arena_text(arena, key->text)) &&
         (is_flag || !kind.len || span_is(kind, "config")))

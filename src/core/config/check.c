@@ -8,7 +8,9 @@
 #include "core/config/prerequisites.h"
 #include "core/config/change/rollout.h"
 #include "core/config/project.h"
+#include "core/config/variants.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -252,7 +254,7 @@ static const char *rollout_advice(const struct validator *c, const struct impact
     struct typed_value any;
     bool written;
     bool puts_flag =
-        span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
+        span_starts(v->cause, keys_prefix(KEYS_FLAG)) && !segment_is_key(v->cause) &&
         config_lookup_after_txn(c->kv, c->impact.txn, NULL, v->cause, 0, &written, &any);
     if (c->consent->now)
         return "a guard requires a rollout; now=true needs the verb approve";
@@ -279,6 +281,8 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
      * flag. */
+    if (segment_is_key(v->source[IMPACT_AFTER]) && !v->source[IMPACT_BEFORE].len)
+        return; /* A new segment changes only the flags that use it, which are checked too. */
     if (v->kind == LINK_FLAG &&
         (!v->change || (!v->source[IMPACT_BEFORE].len &&
                         value_memo_test(&c->impact.memo, flagset_flag_is_off_and_serves_false,
@@ -765,15 +769,18 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
-    if (c->consent->batch_step || c->consent->accepted ||
+    bool accepted = c->consent->accepted;
+    if (c->consent->batch_step || (accepted && (c->consent->rollout || c->consent->forced)) ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;
     if (!c->variants)
         c->variants =
             feature_flag_variant_validator_open(c->callbacks, c->kv, c->resolving.txn, &c->kept);
-    if (flag_put_has_unknown_variant(c->variants, put, c->scratch, c->arena, &f))
+    if (flag_put_lacks_segment(c->variants, put, c->scratch, c->arena, &f) ||
+        (!accepted && flag_put_has_unknown_variant(c->variants, put, c->scratch, c->arena, &f)))
         add_error(c, ERR_FLAG_INVALID, &f);
+    config_check_flag_needs(c, put);
 }
 
 /* Checks the write of a schema, a guard or an environment. */

@@ -1,5 +1,5 @@
 /* Validates the environments of a transaction: those that it names must exist, and none may lose an
- * ancestor whose values its configs refer to. */
+ * ancestor whose values its configs or flags refer to. */
 #include "base/format.h"
 #include "core/config/check_int.h"
 #include "core/config/config_int.h"
@@ -63,6 +63,11 @@ static bool resolves(struct impact *m, const struct impact_value *v, enum impact
 
 static bool becomes_broken(struct impact *m, const struct impact_value *v, struct arena *arena)
 {
+    for (const struct impact_dependency *d = v->dependencies; d; d = d->next)
+        if (v->kind == LINK_FLAG && v->source[IMPACT_AFTER].len &&
+            span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
+            d->value->source[IMPACT_BEFORE].len && !d->value->source[IMPACT_AFTER].len)
+            return true;
     return v->kind == LINK_CONFIG && !v->spring && v->source[IMPACT_BEFORE].len &&
            v->source[IMPACT_AFTER].len && resolve_has_references(v->stored[IMPACT_AFTER].value) &&
            !resolves(m, v, IMPACT_AFTER, arena) && !m->over && resolves(m, v, IMPACT_BEFORE, arena);
@@ -84,8 +89,9 @@ static void check_lost_ancestors(struct validator *c, struct span key)
             continue;
         struct config_error f = { .message = arena_format_span(
                                       c->arena,
-                                      "a config refers to a value that environment %.*s would no "
+                                      "a %s refers to a value that environment %.*s would no "
                                       "longer inherit",
+                                      v->kind == LINK_FLAG ? "flag" : "config",
                                       SPAN_ARG(environment)) };
         if (impact_caller_may_read_value(&m, v, c->scratch)) {
             f.environment = arena_copy(c->arena, v->environment->name);

@@ -48,6 +48,8 @@ bool config_require_environment(struct validator *c, struct span name);
 bool config_check_environment_of_put(struct validator *c, const struct kv_put *put);
 /* `key` is an environment's record that the transaction puts or deletes (check_environment.c). */
 void config_validate_environment_write(struct validator *c, struct span key, bool deletes);
+/* Checks the put of a flag or segment. c->variants must be open (check_needs.c). */
+void config_check_flag_needs(struct validator *c, const struct kv_put *put);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
 

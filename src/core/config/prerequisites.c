@@ -12,6 +12,7 @@
 #include "core/config/guard/links.h"
 #include "core/flag/flag.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 struct level {
     struct span name;
@@ -222,6 +223,9 @@ static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
         for (struct level *l = c->scope; l; l = l->next_in_scope) {
             if (exceeds_budget(c, 16 + name.len))
                 return true;
+            struct span key = segment_key(&c->scratch, l->name, name);
+            if (!l->flags_readable && kv_get(c->kv, key, 0) && !may_read(c, key, SPAN_NONE))
+                return deny(c, "segment", name, l->name);
             long at = find_rule(c, l, name);
             if (at < 0 || l->seen_in[at] == c->scopes)
                 continue;

@@ -6,6 +6,7 @@
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
 #include "core/flag/flag.h"
+#include "core/flagset/segment.h"
 
 enum { PAGE_KEYS = 500 };
 
@@ -228,51 +229,82 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
            !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
 }
 
-/* Returns the name of a shared rule that `rule` needs and the environment lacks after the write, or
- * NULL. */
-static const struct fval *find_missing_rule(struct variant_checker *c, struct span environment,
-                                            const struct fval *rule, int depth)
+/* ---- missing segments ---- */
+
+static bool has_segment(struct variant_checker *c, const struct rule_scope *s, struct span name,
+                        struct arena *arena)
+{
+    struct span unused;
+    return find_definition(c, s->txn, s->environment, segment_stored_name(name, arena), arena,
+                           &unused);
+}
+
+/* Returns the name of a segment that `rule` needs and the loaded scope lacks, or NULL. */
+static const struct fval *find_missing_rule(struct variant_checker *c, struct rule_scope *s,
+                                            const struct fval *rule, int depth, struct arena *arena)
 {
     const struct fval *missing = NULL;
     bool is_list = rule->type == FVAL_LIST, is_op = rule->type == FVAL_OBJECT && rule->n == 1;
     if (depth > FLAG_DEPTH_MAX || (is_op && span_is(rule->members[0].name, "preserve")))
         return NULL;
     for (uint32_t i = 0; is_list && i < rule->n && !missing; i++)
-        missing = find_missing_rule(c, environment, &rule->items[i], depth + 1);
+        missing = find_missing_rule(c, s, &rule->items[i], depth + 1, arena);
     if (!is_op || !span_is(rule->members[0].name, "$ref"))
-        return is_op ? find_missing_rule(c, environment, &rule->members[0].value, depth + 1)
-                     : missing;
-    scope_load(c, &c->after, environment);
-    for (size_t i = 0; i < c->after.n_levels; i++) {
-        long at = shared_rules_find(c->after.levels[i].index, fval_span(&rule->members[0].value));
+        return is_op ? find_missing_rule(c, s, &rule->members[0].value, depth + 1, arena) : missing;
+    const struct fval *name = &rule->members[0].value;
+    for (size_t i = 0; i < s->n_levels; i++) {
+        long at = shared_rules_find(s->levels[i].index, fval_span(name));
         if (at < 0)
             continue;
-        if (c->after.levels[i].seen_in[at] == c->searches)
+        if (s->levels[i].seen_in[at] == c->searches)
             return NULL;
-        c->after.levels[i].seen_in[at] = c->searches;
-        return find_missing_rule(c, environment, &c->after.levels[i].rules.members[at].value,
-                                 depth + 1);
+        s->levels[i].seen_in[at] = c->searches;
+        return find_missing_rule(c, s, &s->levels[i].rules.members[at].value, depth + 1, arena);
     }
-    return &rule->members[0].value;
+    return has_segment(c, s, fval_span(name), arena) ? NULL : name;
 }
 
-/* As in becomes_broken, a flag may keep the rule that it has. */
-static bool needs_missing_rule(struct variant_checker *c, struct span environment, struct span name,
-                               struct span definition, struct arena *arena, struct span *missing)
+static const struct fval *find_missing_in(struct variant_checker *c, struct rule_scope *s,
+                                          struct span environment, const struct fval *rule,
+                                          struct arena *arena)
 {
-    struct span stored;
-    if (!flag_might_have_dependencies(definition))
-        return false;
-    struct fval targeting = field_of(definition, "targeting", arena);
+    scope_load(c, s, environment);
     c->searches++;
-    const struct fval *found = find_missing_rule(c, environment, &targeting, 0);
+    return find_missing_rule(c, s, rule, 0, arena);
+}
+
+/* As in becomes_broken, a flag may keep a rule that is already broken. */
+bool flag_put_lacks_segment(struct variant_checker *c, const struct kv_put *put,
+                            struct arena *scratch, struct arena *arena, struct config_error *out)
+{
+    struct span environment, name, stored;
+    if (!flagset_key_split(put->key, &environment, &name) ||
+        !flag_might_have_dependencies(put->value))
+        return false;
+    struct fval targeting = field_of(put->value, "targeting", scratch);
+    const struct fval *found = find_missing_in(c, &c->after, environment, &targeting, scratch);
     if (!found)
         return false;
-    *missing = utf8_truncate(fval_span(found), FLAG_WHY_MAX);
-    if (!find_definition(c, NULL, environment, name, arena, &stored))
+    *out = (struct config_error){ .environment = environment,
+                                  .key = name,
+                                  .pointer = SPAN("/targeting") };
+    out->message = arena_format_span(
+        arena, "the rule needs the segment \"%.*s\", which environment %.*s lacks; create that first",
+        SPAN_ARG(utf8_truncate(fval_span(found), FLAG_WHY_MAX)), SPAN_ARG(environment));
+    if (!find_definition(c, NULL, environment, name, scratch, &stored))
         return true;
-    struct fval old = field_of(stored, "targeting", arena);
-    return !fval_same(&old, &targeting);
+    struct fval old = field_of(stored, "targeting", scratch);
+    return !fval_same(&old, &targeting) ||
+           !find_missing_in(c, &c->before, environment, &old, scratch);
+}
+
+bool flag_has_shared_segment(struct variant_checker *c, struct span environment, struct span name)
+{
+    bool found = false;
+    scope_load(c, &c->after, environment);
+    for (size_t i = 0; i < c->after.n_levels; i++)
+        found = found || shared_rules_find(c->after.levels[i].index, name) >= 0;
+    return found;
 }
 
 /* ---- checking the variants of flags when their shared rules change ---- */
@@ -396,13 +428,6 @@ bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put
     *out = (struct config_error){ .environment = environment,
                                   .key = name,
                                   .pointer = SPAN("/targeting") };
-    if (needs_missing_rule(c, environment, name, put->value, scratch, &missing)) {
-        out->message = arena_format_span(arena,
-                                         "the rule needs the shared rule \"%.*s\", which "
-                                         "environment %.*s lacks; write that first",
-                                         SPAN_ARG(missing), SPAN_ARG(environment));
-        return true;
-    }
     if (!becomes_broken(c, environment, name, put->value, scratch, &missing))
         return false;
     out->message = arena_format_span(arena,

@@ -99,6 +99,8 @@ struct rule;
  * Returns NULL if named is NULL. */
 struct shared_rules;
 struct shared_rules *shared_rules_open(const struct fval *named, struct arena *arena);
+/* Only the first n rules share one limit for their patterns. Each other rule has its own. */
+void shared_rules_pool_patterns(struct shared_rules *shared, size_t n);
 /* Returns the index of the rule among the members of named, or -1. */
 long shared_rules_find(const struct shared_rules *shared, struct span name);
 

@@ -45,7 +45,7 @@ struct shared_rules {
     struct shared_rule *rules;
     uint32_t *slots; /* A hash table of member indexes plus one; 0 is a free slot. */
     size_t n_slots;
-    size_t pattern_bytes; /* of all rules that have been compiled */
+    size_t n_pooled, pattern_bytes; /* of those among the first n_pooled that are compiled */
 };
 
 static uint32_t *shared_slot(const struct shared_rules *s, struct span name)
@@ -65,11 +65,17 @@ struct shared_rules *shared_rules_open(const struct fval *named, struct arena *a
     s->arena = arena;
     s->members = n ? named->members : NULL;
     s->rules = ARENA_ARRAY(arena, struct shared_rule, n);
+    s->n_pooled = n;
     s->n_slots = 2 * (size_t)n + 1;
     s->slots = ARENA_ARRAY(arena, uint32_t, s->n_slots);
     for (uint32_t i = 0; i < n; i++)
         *shared_slot(s, s->members[i].name) = i + 1;
     return s;
+}
+
+void shared_rules_pool_patterns(struct shared_rules *shared, size_t n)
+{
+    shared->n_pooled = n;
 }
 
 long shared_rules_find(const struct shared_rules *shared, struct span name)
@@ -154,7 +160,7 @@ static enum err compile_once(struct compiling *c, size_t index, const struct pla
 {
     struct shared_rule *s = &c->shared->rules[index];
     struct compiling inner = {
-        .arena = c->shared->arena, .shared = c->shared, .why = c->why, .is_shared = true
+        .arena = c->shared->arena, .shared = c->shared, .why = c->why, .is_shared = index < c->shared->n_pooled
     };
     if (s->compiled)
         return ERR_OK;

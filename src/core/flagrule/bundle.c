@@ -2,6 +2,7 @@
 #include "core/flagrule/flagrule_int.h"
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/flagset/segment.h"
 #include "wire/jdoc/jdoc.h"
 
 enum {
@@ -94,6 +95,13 @@ struct chain {
     unsigned height; /* 0 until the others are known */
 };
 
+struct segment_use {
+    size_t n;        /* references from the reader's flags */
+    uint64_t digest; /* of its condition */
+    bool examined, hidden;
+    bool nests; /* It is a shared segment that may use others. */
+};
+
 struct builder {
     const struct flagrule_reader *reader;
     struct flagrule_bundle *bundle;
@@ -101,33 +109,117 @@ struct builder {
     struct arena arena, flag_arena;
     struct buf json;
     struct chain *chains; /* one for each flag of the part */
+    struct segment_use *segments; /* one for each segment of the set */
+    uint64_t shared_digest;       /* of all shared segments */
     size_t work, bytes;
     uint64_t compiled;
 };
 
+/* True if the JSON text may have this name, perhaps with escapes for "$" or lower-case letters. */
+static bool may_mention(struct span json, struct span name)
+{
+    return span_contains(json, name) || span_contains(json, SPAN("\\u0024")) ||
+           span_contains(json, SPAN("\\u006")) || span_contains(json, SPAN("\\u007"));
+}
+
+/* ---- segments ---- */
+
+/* Returns the index of the segment with this name after examining it, or -1. */
+static long find_segment(struct builder *b, struct span name)
+{
+    const struct flagrule_reader *r = b->reader;
+    long i = shared_rules_find(b->shared.rules, name);
+    if (i < 0 || b->segments[i].examined)
+        return i;
+    struct segment_use *u = &b->segments[i];
+    bool is_shared = (size_t)i < flagset_count_shared(r->set);
+    u->examined = true;
+    u->hidden = is_shared ? !r->reads_shared : !flagset_part_has_segment(r->set, &r->part, (size_t)i);
+    if (u->hidden)
+        return i;
+    struct span text = flagset_segment(r->set, (size_t)i)->raw;
+    u->nests = is_shared && may_mention(text, SPAN("$ref"));
+    u->digest = u->nests ? b->shared_digest : hash_bytes(text, 1);
+    return i;
+}
+
+static void count_use(void *context, struct span name)
+{
+    struct builder *b = context;
+    long i = find_segment(b, name);
+    if (i >= 0)
+        b->segments[i].n++;
+}
+
+/* A change of the rules that are sent apart from the flags makes an SDK load all flags again. So
+ * each flag gets its own copy of a segment, unless the copies would be larger than all flags. */
+static void choose_sent_segments(struct builder *b)
+{
+    const struct flagrule_reader *r = b->reader;
+    const struct fval *named = b->shared.named;
+    size_t flag_bytes = FLAGRULE_CHUNK_BYTES;
+    for (size_t i = 0; i < flagset_count_shared(r->set); i++)
+        b->shared_digest =
+            hash_bytes(named->members[i].raw, hash_bytes(named->members[i].name, b->shared_digest));
+    for (size_t i = 0; named->n && i < r->part.n; i++) {
+        struct span definition = flagset_definition(r->set, r->part.names[i]);
+        flag_bytes += definition.len;
+        segment_visit_references(definition, b->bundle->alloc, count_use, b);
+    }
+    size_t shared_bytes = 0;
+    for (size_t i = 0; i < flagset_count_shared(r->set); i++)
+        shared_bytes += named->members[i].raw.len;
+    for (uint32_t i = 0; i < named->n; i++) {
+        const struct segment_use *u = &b->segments[i];
+        size_t bytes = u->nests ? shared_bytes : named->members[i].raw.len;
+        b->shared.summaries[i].is_sent = !u->hidden && u->n * bytes > flag_bytes;
+    }
+}
+
 static struct item *build_shared(struct builder *b, struct item *previous)
 {
     const struct fval *named = b->shared.named;
-    uint64_t digest = b->reader->reads_shared;
-    for (uint32_t i = 0; b->reader->reads_shared && i < named->n; i++)
-        digest = hash_bytes(named->members[i].raw, hash_bytes(named->members[i].name, digest));
+    uint64_t digest = 0;
+    choose_sent_segments(b);
+    for (uint32_t i = 0; i < named->n; i++)
+        if (b->shared.summaries[i].is_sent)
+            digest = hash_bytes(named->members[i].name, digest ^ b->segments[i].digest);
     if (previous && previous->digest == digest)
         return item_retain(previous);
     buf_text(&b->json, "{");
-    for (uint32_t i = 0; b->reader->reads_shared && i < named->n; i++) {
-        const struct fval_member *m = &named->members[i];
-        bool is_last = shared_rules_find(b->shared.rules, m->name) == (long)i;
-        const struct expr *e = is_last ? translate_shared(&b->shared, i) : NULL;
+    for (uint32_t i = 0; i < named->n; i++) {
+        const struct expr *e = translate_shared(&b->shared, i);
         if (!e)
             continue;
         buf_text(&b->json, b->json.len > 1 ? "," : "");
-        jdoc_write_text(m->name, &b->json);
+        jdoc_write_text(named->members[i].name, &b->json);
         buf_u8(&b->json, ':');
         expr_write(b->json.len < SHARED_BYTES_MAX ? e : &expr_remote, digest, &b->json);
     }
     buf_text(&b->json, "}");
     return item_new(b->bundle->alloc, SPAN_NONE, buf_all(&b->json), digest);
 }
+
+/* What the segments of one flag add to its source. */
+struct flag_segments {
+    struct builder *builder;
+    uint64_t digest;
+    bool hidden;
+};
+
+static void add_segment(void *context, struct span name)
+{
+    struct flag_segments *x = context;
+    struct builder *b = x->builder;
+    long i = find_segment(b, name);
+    x->hidden |= i < 0 ? !b->reader->reads_shared : b->segments[i].hidden;
+    if (i >= 0 && !b->segments[i].hidden)
+        x->digest = hash_bytes(name, x->digest ^ b->segments[i].digest);
+    if (i >= 0 && (b->shared.summaries[i].is_sent || b->segments[i].nests))
+        x->digest = hash_bytes(name, x->digest ^ b->bundle->shared->digest);
+}
+
+/* ---- flags ---- */
 
 /* Returns the index of the flag in the part, or -1. */
 static long find(const struct flagset_part *part, struct span name)
@@ -153,13 +245,6 @@ static uint8_t state_of(const struct flagrule_reader *r, struct span name)
     return is_missing ? PREREQUISITE_MISSING : PREREQUISITE_HIDDEN;
 }
 
-/* True if the JSON text may have this name, perhaps with escapes for "$" or lower-case letters. */
-static bool may_mention(struct span json, struct span name)
-{
-    return span_contains(json, name) || span_contains(json, SPAN("\\u0024")) ||
-           span_contains(json, SPAN("\\u006")) || span_contains(json, SPAN("\\u007"));
-}
-
 /* Returns NULL if the flag needs compiling, but this call has done enough. */
 static struct item *build_flag(struct builder *b, size_t i, struct item *previous)
 {
@@ -169,16 +254,17 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
     if (b->work > BUILD_BYTES && !previous)
         return NULL;
     arena_reset(&b->flag_arena);
-    bool uses_shared = may_mention(definition, SPAN("$ref"));
+    struct flag_segments segments = { .builder = b };
+    segment_visit_references(definition, b->bundle->alloc, add_segment, &segments);
     bool is_over = b->bytes > FLAGRULE_BUNDLE_BYTES_MAX;
-    source.hides_rule = uses_shared && !r->reads_shared;
+    source.hides_rule = segments.hidden;
     /* Other flags and hidden shared rules can change what the same definition compiles to. */
     const struct flag *f = source.hides_rule || may_mention(definition, SPAN("prerequisites"))
                                ? flagset_flag(r->set, source.name, &source.why)
                                : NULL;
-    const uint8_t state[] = { is_over, f != NULL };
+    const uint8_t state[] = { is_over, f != NULL, segments.hidden };
     source.digest = hash_bytes(span_of(state, sizeof(state)),
-                               hash_bytes(definition, uses_shared ? b->bundle->shared->digest : 0));
+                               hash_bytes(definition, segments.digest));
     size_t visit_steps = 1 + definition.len / 4096;
     b->chains[i].visit_steps = (double)visit_steps;
     if (f && !f->disabled && !f->killed) {
@@ -278,6 +364,7 @@ struct flagrule_bundle *flagrule_build(const struct flagrule_reader *reader,
         .rules = flagset_shared_rules(reader->set),
         .summaries = ARENA_ARRAY(&b.arena, struct shared_summary, named->n + 1),
     };
+    b.segments = ARENA_ARRAY(&b.arena, struct segment_use, named->n + 1);
     b.chains = ARENA_ARRAY(&b.arena, struct chain, n + 1);
     b.bundle->shared = build_shared(&b, previous ? previous->shared : NULL);
     build_flags(&b, previous);

@@ -98,6 +98,7 @@ static inline bool expr_is(const struct expr *e, const char *op)
 /* What is known of a shared rule after it has been translated without a flag. */
 struct shared_summary {
     const struct expr *expr; /* NULL until then */
+    bool is_sent;            /* If false, each flag that uses it has its own copy. */
     bool needs_caller;       /* It depends on the flag, or on not being in a loop. */
     double steps, kept_bytes, peak_bytes;
 };

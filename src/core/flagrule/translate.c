@@ -270,13 +270,15 @@ static const struct shared_summary *summarize(struct shared_translations *shared
                              .work_max = WORK_MAX };
     const struct rule *rule = shared_rules_compile(shared->rules, index);
     const struct expr *e = rule ? translate(&t, rule) : &expr_remote;
-    *s = (struct shared_summary){ e, t.needs_caller || shared->work > WORK_MAX, t.steps,
+    *s = (struct shared_summary){ e, true, t.needs_caller || shared->work > WORK_MAX, t.steps,
                                   t.kept_bytes, t.peak_bytes };
     return s;
 }
 
 const struct expr *translate_shared(struct shared_translations *shared, size_t index)
 {
+    if (!shared->summaries[index].is_sent)
+        return NULL;
     const struct shared_summary *s = summarize(shared, index);
     return s->needs_caller || !s->expr->op || !s->expr->types ? NULL : s->expr;
 }

@@ -1,6 +1,7 @@
 /* An environment's flags as one document in flagd's form. */
 #include "core/flagset/flagset_int.h"
 #include "base/text.h"
+#include "core/flagset/segment.h"
 
 /* Weights of a percentage: hundredths of a percent, as core/flag counts them. */
 enum { WHOLE = 10000 };
@@ -54,7 +55,7 @@ static bool shared_is_ours(struct flagset *s, struct span name, int refs)
         s->portability = arena_zero(&s->arena, (size_t)s->shared.n * REFS_MAX);
     uint8_t *known = &s->portability[i * REFS_MAX + refs];
     if (*known == PORTABILITY_UNKNOWN)
-        *known = is_ours(&s->shared.members[i].value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
+        *known = is_ours(&flagset_segment(s, (size_t)i)->value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
     return *known == NOT_PORTABLE;
 }
 
@@ -288,10 +289,30 @@ static bool sends_broken_rule(struct flagset *s, const struct fval *def)
            rule_compile(targeting, s->rules, &s->all->spare, &rule, why) != ERR_OK;
 }
 
+/* The segments that a document needs besides the shared ones. */
+struct used_segments {
+    struct flagset *set;
+    const struct flagset_part *part;
+    bool *used;
+    bool hidden; /* The last flag uses one that the reader may not read. */
+};
+
+static void use_segment(void *context, struct span name)
+{
+    struct used_segments *u = context;
+    long i = shared_rules_find(u->set->rules, name);
+    if (i < 0 || u->used[i])
+        return;
+    u->used[i] = flagset_part_has_segment(u->set, u->part, (size_t)i);
+    u->hidden |= !u->used[i];
+}
+
 /* Clients that cannot evaluate what a rollout serves keep the stored definition. */
 static void entry_write(struct flagset *s, struct span name, enum flagset_hash hash,
-                        struct writing *w)
+                        struct used_segments *segments, struct writing *w)
 {
+    struct writing before = *w;
+    size_t start = w->out->len;
     struct fval def;
     if (!read_sayable(s, flagset_definition(s, name), hash, &def) &&
         !read_sayable(s, kv_value(flagset_find(s, name, NULL)), hash, &def))
@@ -300,18 +321,25 @@ static void entry_write(struct flagset *s, struct span name, enum flagset_hash h
         return;
     name_write(w, name);
     flagset_plain_write(&def, false, w->out);
+    segments->hidden = false;
+    segment_visit_references(span_from(buf_all(w->out), start), s->all->alloc, use_segment,
+                             segments);
+    if (segments->hidden) {
+        *w = before;
+        w->out->len = start;
+    }
 }
 
 /* Go's provider rejects the whole document if a shared rule has fewer than 3 bytes, such as [] or
  * 18. Such a constant is sent as a longer rule that gives the same value. A rule that providers
  * cannot evaluate is left out, like the flags that use it. */
-static void shared_write(struct flagset *s, struct buf *out)
+static void shared_write(struct flagset *s, const bool *used, struct buf *out)
 {
     const struct fval *shared = &s->shared;
     struct writing w = { .out = out };
     buf_u8(out, '{');
     for (uint32_t i = 0; i < shared->n; i++) {
-        if (shared_is_ours(s, shared->members[i].name, 0))
+        if ((i >= s->n_shared && !used[i]) || shared_is_ours(s, shared->members[i].name, 0))
             continue;
         name_write(&w, shared->members[i].name);
         size_t start = out->len;
@@ -337,17 +365,18 @@ static void document_write(struct flagset *s, const struct flagset_part *part,
                        .text = s->environment.data };
     size_t compiled_before = s->uncached_bytes;
     bool over = !part && s->over;
+    struct used_segments segments = { s, part, ARENA_ARRAY(&s->all->spare, bool, s->shared.n + 1), false };
     buf_reset(b);
     buf_text(b, "{\"flags\":{");
     for (size_t i = 0; i < (part ? part->n : s->entries.n) && !over; i++) {
         struct span name = part ? part->names[i] : s->entries.items[i]->name;
         if (flagset_sound(s, name))
-            entry_write(s, name, hash, &w);
+            entry_write(s, name, hash, &segments, &w);
         over = b->len > FLAGSET_DOCUMENT_MAX ||
                s->uncached_bytes - compiled_before > FLAGSET_UNCACHED_BYTES_MAX;
     }
     buf_text(b, "},\"$evaluators\":");
-    shared_write(s, b);
+    shared_write(s, segments.used, b);
     buf_text(b, ",\"metadata\":{\"flagSetId\":");
     fval_write(&id, b);
     buf_format(b, ",\"version\":\"%lld\"}}", (long long)kv_revision(s->kv));

@@ -1,5 +1,6 @@
 #include "core/flagset/flagset_int.h"
 #include "base/check.h"
+#include "core/flagset/segment.h"
 #include "wire/protobuf/protobuf.h"
 
 /* ---- keys ---- */
@@ -7,7 +8,7 @@
 bool flagset_key_split(struct span key, struct span *environment, struct span *name)
 {
     static const struct span root = { (const uint8_t *)FLAGSET_FLAGS, sizeof(FLAGSET_FLAGS) - 1 };
-    if (!span_starts(key, root))
+    if (!span_starts(key, root) || segment_is_key(key))
         return false;
     struct span rest = span_from(key, root.len);
     const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
@@ -141,6 +142,7 @@ static const struct flag *compile(struct flagset *s, struct span name, struct sp
     char fault[FLAG_WHY_MAX] = "";
     *why = NULL;
     ++*s->all->counts.compiled;
+    flagset_load_segments(s, definition);
     enum err e = flag_compile(name, arena_copy(arena, definition), s->rules, arena, &flag, fault);
     if (e == ERR_OK)
         return flag;
@@ -275,8 +277,8 @@ static void take_flags(struct flagset *s, struct span environment)
     VEC_RESERVE(&s->entries, f->alloc, n + r.n);
     for (size_t i = 0; i < r.n; i++) {
         struct span name = span_from(kv_key(r.items[i]), root.len);
-        if (!utf8_valid(name))
-            continue; /* by another door; JSON cannot say it */
+        if (!utf8_valid(name) || segment_is_key(kv_key(r.items[i])))
+            continue; /* JSON cannot express a name that is not UTF-8. */
         while (at < n && span_compare(nearer[at]->name, name) < 0)
             s->entries.items[s->entries.n++] = nearer[at++];
         if (at == n || !span_equal(nearer[at]->name, name))
@@ -303,7 +305,7 @@ static struct flagset *set_new(struct flagsets *f, const struct kv *kv, struct s
     s->n_levels = f->chain ? f->chain(kv, s->environment, &s->arena, s->levels) : 1;
     CHECK(s->n_levels > 0 && s->n_levels <= FLAGSET_LEVELS_MAX);
     take_shared(s);
-    s->rules = shared_rules_open(&s->shared, &s->arena);
+    flagset_take_segments(s);
     for (size_t i = 0; i < s->n_levels; i++)
         take_flags(s, s->levels[i]);
     f->n++;
@@ -491,6 +493,8 @@ void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_
         struct span key = kv_key(changes[i].now), environment, name;
         if (flagset_key_split(key, &environment, &name))
             environment_changed(f, environment, &name);
+        else if (segment_key_split(key, &environment, &name))
+            environment_changed(f, environment, NULL);
         else if (span_starts(key, shared))
             environment_changed(f, span_from(key, shared.len), NULL);
         else if (span_starts(key, records))

@@ -24,7 +24,9 @@ struct flagset {
     struct span levels[FLAGSET_LEVELS_MAX];
     size_t n_levels;
     struct arena arena;         /* of what is shared */
-    struct fval shared;         /* the $evaluators; an object */
+    struct fval shared;         /* all segments; an object */
+    struct fval_member *segments; /* its members */
+    uint32_t n_shared;          /* see flagset_count_shared */
     struct shared_rules *rules; /* the same, for compiling */
     uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;
@@ -62,6 +64,11 @@ struct flagsets {
 };
 
 bool flagset_sound(struct flagset *s, struct span name); /* its definition makes a flag */
+
+/* ---- segment.c ---- */
+
+/* Adds the other segments to the shared ones in s->shared, and opens s->rules. */
+void flagset_take_segments(struct flagset *s);
 
 /* ---- document.c ---- */
 

@@ -8,6 +8,9 @@ struct flagset_part {
     size_t n;
     /* Parts with the same nonzero ID have the same names as long as no flag changes. */
     uint64_t id;
+    /* Tells whether the reader may read a segment's key. If it is NULL, all may be read. */
+    bool (*may_read)(const void *reader, struct span key);
+    const void *reader;
 };
 
 /* Limits the growth of flagset_uncached_compiled_bytes during one response about a part. */

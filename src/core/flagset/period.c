@@ -3,6 +3,7 @@
  * A rule that computes with $flagd.timestamp, instead of comparing it with a constant, gives no
  * such time. Event streams send an event shortly after each time. */
 #include "core/flagset/flagset_int.h"
+#include "core/flagset/segment.h"
 
 static void add_bound(struct flagset_period *p, int64_t at_ms, int64_t now_ms)
 {
@@ -78,7 +79,12 @@ struct flagset_period flagset_cacheable_period(struct flagset *s, int64_t now_ms
     if (p->from_ms <= now_ms && now_ms < p->until_ms)
         return *p;
     *p = (struct flagset_period){ 0, INT64_MAX };
-    add_rule_bounds(p, &s->shared, now_ms);
+    for (size_t i = 0; i < s->shared.n; i++) {
+        struct span text =
+            i < s->n_shared ? s->segments[i].raw : kv_value(flagset_segment_version(s, i));
+        if (span_contains(text, SPAN("timestamp")) || span_contains(text, SPAN("\\u00")))
+            add_rule_bounds(p, &flagset_segment(s, i)->value, now_ms);
+    }
     for (size_t i = 0; i < s->entries.n; i++) {
         struct flagset_period flag = flagset_get_cacheable_period_of_flag(s, i, now_ms);
         add_bound(p, flag.from_ms, now_ms);

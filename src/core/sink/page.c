@@ -2,6 +2,7 @@
  * the names that were deleted after a cursor. */
 #include "base/check.h"
 #include "core/config/config.h"
+#include "core/flagset/segment.h"
 #include "core/sink/sink.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -103,6 +104,8 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
                              .version = kv_get_cumulative_version_number(v),
                              .updated_ms = time_of(v) };
     struct span creator;
+    if (segment_is_key(kv_key(v)))
+        return;
     if (!split_key(f, kv_key(v), &c)) {
         f->page.skipped++;
         return;

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "core/catalog/browse.h"
+#include "core/flagset/segment.h"
 #include "core/keys/keys.h"
 #include "core/secret/secret.h"
 #include "core/timeline/timeline.h"
@@ -183,7 +184,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
     struct search_item item = { .kind = s->kind, .name = position };
     item.scope = span_cut(&item.name, '/');
     bool matches = contains(s, item.name) || matches_secret_reference(s, position, item.scope);
-    if (!item.name.len || (!matches && s->kind != SEARCH_FLAG) ||
+    if (!item.name.len || segment_is_key(kv_key(v)) || (!matches && s->kind != SEARCH_FLAG) ||
         !call_may_access_list_item(&s->request, call_acl_resource_for_key(CALL_READ, kv_key(v))))
         return;
     if (s->kind == SEARCH_FLAG)

@@ -128,6 +128,12 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
                       int64_t *out, const char **detail) MUST_CHECK;
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
+/* True if the item of a transaction is an update of a segment. */
+bool segment_is_update(const struct jdoc *item);
+/* Appends the write that it amounts to, to a JSON array. Without `kv`, that is a placeholder. */
+enum err segment_append_update(const struct rest_call *call, const struct kv *kv,
+                               const struct jdoc *item, struct arena *arena, struct buf *b,
+                               const char **detail) MUST_CHECK;
 /* Sets call->flag_switch if the transaction switches or updates flags. */
 enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;

@@ -1,6 +1,8 @@
 /* Writes the values that an environment has before and after a change, inheritance included. */
 #include "api/rest/change/change.h"
+#include "core/flagset/segment.h"
 #include "core/flagset/targeting.h"
+#include "core/project/project.h"
 
 /* Replaces a missing value with the inherited one, if the caller may read that. Returns true if it
  * did. *source is the environment that stores the value. */
@@ -36,7 +38,10 @@ void change_write_value(struct jsonw *w, struct span key, struct change_side s, 
     struct arena scratch;
     config_write_value_and_type_json(w, s.value, s.type);
     arena_open(&scratch, arena->alloc);
-    if (span_starts(key, keys_prefix(KEYS_FLAG)))
+    struct span environment, name;
+    if (segment_key_split(key, &environment, &name))
+        jsonw_put_string(w, "audience", segment_audience(s.value, project_name_of(name), &scratch));
+    else if (span_starts(key, keys_prefix(KEYS_FLAG)))
         jsonw_put_string(w, "audience", flagset_audience(s.value, &scratch));
     arena_close(&scratch);
 }

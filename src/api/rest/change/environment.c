@@ -4,6 +4,7 @@
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
 #include "core/config/project.h"
+#include "core/flagset/segment.h"
 
 /* True if `a` and `b` are store keys in one environment whose names belong to one project. */
 static bool same_owner(struct span a, struct span b)
@@ -60,7 +61,7 @@ static const char *check_list(const struct rest_call *call, const struct change_
         if (span_is(kind, "environment") || span_is(kind, "flagset") || span_is(kind, "schema") ||
             !environment_name_is_valid(environment))
             continue;
-        struct change x = { .key = span_is(kind, "flag")
+        struct change x = { .key = span_is(kind, "segment") ? segment_key(arena, environment, name) : span_is(kind, "flag")
                                        ? flagset_key(arena, environment, name)
                                        : config_build_store_key(arena, environment, name),
                             .deletes = span_is(jdoc_get_text(item, "op"), "delete") };

@@ -64,7 +64,9 @@ enum err flag_parse_kill_switch(struct rest_call *call, struct arena *arena, con
     buf_open(&b, arena->alloc);
     for (const struct jdoc *item = list->items; item < list->items + list->n && !e; item++) {
         const struct jdoc *value = jdoc_get(item, "value");
-        if (!is_operation(item) || !span_is(jdoc_get_text(item, "kind"), "flag"))
+        if (segment_is_update(item))
+            e = segment_append_update(call, NULL, item, arena, &b, detail);
+        else if (!is_operation(item) || !span_is(jdoc_get_text(item, "kind"), "flag"))
             e = http_refuse(detail, ERR_BAD_REQUEST,
                             "switches and updates must be the only changes, with the kind flag");
         else if (value &&
@@ -273,7 +275,10 @@ bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct a
     }
     buf_open(&b, arena->alloc);
     for (uint32_t i = 0; i < call->flag_switch->n && e == ERR_OK; i++)
-        e = plan_operation(call, kv, &call->flag_switch->items[i], arena, &b, &detail);
+        if (segment_is_update(&call->flag_switch->items[i]))
+            e = segment_append_update(call, kv, &call->flag_switch->items[i], arena, &b, &detail);
+        else
+            e = plan_operation(call, kv, &call->flag_switch->items[i], arena, &b, &detail);
     e = expand(call, e, &b, arena, &detail);
     if (e != ERR_OK)
         http_build_error(e, detail, arena, out);

@@ -1,6 +1,7 @@
 /* Parses POST /v1/promote, and writes the fields that a promotion adds to a response. */
 #include "core/config/change/promote.h"
 #include "api/rest/change/change.h"
+#include "core/flagset/segment.h"
 #include "core/project/project.h"
 
 static void add_name(struct promotion *p, struct promoted_name name)
@@ -22,9 +23,9 @@ static void add_all(struct promotion *p, enum keys_prefix_id kind)
 }
 
 static const char *read_names(struct promotion *p, const struct jdoc *list,
-                              enum keys_prefix_id kind)
+                              enum keys_prefix_id kind, bool segments)
 {
-    const char *rule = "configs and flags must be arrays of at most 1000 strings";
+    const char *rule = "configs, flags and segments must be arrays of at most 1000 strings";
     if (list && (list->type != JDOC_ARRAY || list->n > PROMOTE_NAMES_MAX))
         return rule;
     for (uint32_t i = 0; list && i < list->n; i++) {
@@ -43,6 +44,7 @@ static const char *read_names(struct promotion *p, const struct jdoc *list,
             return arena_format(p->arena, "%.*s is not in project %.*s; give its full name",
                                 SPAN_ARG(name), SPAN_ARG(p->project));
         bool prefix = config && name.data[name.len - 1] == '/';
+        name = segments ? segment_stored_name(name, p->arena) : name;
         add_name(p, (struct promoted_name){ kind, name, .prefix = prefix });
     }
     return NULL;
@@ -65,9 +67,10 @@ static const char *read_selection(struct change_set *c, const struct jdoc *body)
         return "from and to are the same environment; name two different ones";
     if (jdoc_get(body, "project") && project_name_error(p->project))
         return project_name_error(p->project);
-    p->names = ARENA_ARRAY(p->arena, struct sort_entry, 3 * PROMOTE_NAMES_MAX);
-    const char *why = read_names(p, configs, KEYS_CONFIG);
-    why = why ? why : read_names(p, flags, KEYS_FLAG);
+    p->names = ARENA_ARRAY(p->arena, struct sort_entry, 4 * PROMOTE_NAMES_MAX);
+    const char *why = read_names(p, configs, KEYS_CONFIG, false);
+    why = why ? why : read_names(p, flags, KEYS_FLAG, false);
+    why = why ? why : read_names(p, jdoc_get(body, "segments"), KEYS_FLAG, true);
     c->only_lists = !p->n_names;
     if (c->only_lists && (c->as || p->prune || c->if_plan.len || c->log.len))
         return why ? why : "name the configs or flags to promote";
@@ -106,7 +109,7 @@ enum err rest_parse_promote_request(const struct http_request *http, struct aren
                                     struct rest_call *call, const char **detail)
 {
     static const char *const members[] = { "from",  "to",    "project",    "configs",
-                                           "flags", "prune", "change_log", NULL };
+                                           "flags", "segments", "prune", "change_log", NULL };
     enum err e = change_parse_query(http, arena, call, detail);
     struct change_set *c = call->change;
     struct promotion *p = c->promotion = ARENA_NEW(arena, struct promotion);

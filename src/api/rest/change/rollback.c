@@ -1,11 +1,19 @@
 /* Rollback: what is asked. */
 #include "api/rest/change/change.h"
 #include "base/format.h"
+#include "core/flagset/segment.h"
 
 static struct span scope(struct arena *arena, enum keys_prefix_id root, struct span environment,
                          struct span rest)
 {
     return ARENA_JOIN(arena, keys_prefix(root), environment, SPAN("/"), rest);
+}
+
+/* The keys of flags and segments differ only in their ends. */
+static void name_segments(struct change_set *c, struct arena *arena)
+{
+    for (size_t i = 0; i < c->n_keys; i++)
+        c->keys[i] = segment_stored_name(c->keys[i], arena);
 }
 
 static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum keys_prefix_id root,
@@ -43,10 +51,11 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
         e = change_yes(body, "everything", arena, &everything, detail);
     if (e != ERR_OK)
         return e;
-    *detail = "/kind: must be config or flag";
-    if (!span_is(kind, "config") && !span_is(kind, "flag"))
+    *detail = "/kind: must be config or flag, or with key or keys also segment";
+    bool segments = span_is(kind, "segment") && (keys || key.len);
+    if (!span_is(kind, "config") && !span_is(kind, "flag") && !segments)
         return ERR_BAD_REQUEST;
-    enum keys_prefix_id root = span_is(kind, "flag") ? KEYS_FLAG : KEYS_CONFIG;
+    enum keys_prefix_id root = span_is(kind, "config") ? KEYS_CONFIG : KEYS_FLAG;
     bool has_prefix = jdoc_get(body, "prefix") != NULL;
     *detail = "give one of key, keys, prefix (an empty one is the whole environment) and "
               "everything: true";
@@ -55,9 +64,9 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
     if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") || in_query.len))
         return ERR_BAD_REQUEST;
-    if (keys)
-        return read_keys(c, keys, root, arena, detail);
-    if (everything) {
+    if (keys) {
+        e = read_keys(c, keys, root, arena, detail);
+    } else if (everything) {
         for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]); i++)
             c->scopes[c->n_scopes++] = keys_prefix(roots[i]);
     } else if (has_prefix) {
@@ -66,7 +75,9 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
         c->keys = ARENA_NEW(arena, struct span);
         c->keys[c->n_keys++] = scope(arena, root, c->environment, key);
     }
-    return ERR_OK;
+    if (segments)
+        name_segments(c, arena);
+    return e;
 }
 
 /* The ranges that it looks at must be readable, all of them. */

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "core/config/change/origin.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 enum {
     EVENTS_DEFAULT = 50,
@@ -142,10 +143,12 @@ static void write_change(struct jsonw *w, const struct timeline_change *c, const
 {
     const struct kv_version *v[2];
     jsonw_object(w);
-    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
+    struct span name = c->name;
+    bool is_segment = !c->line && c->row == KEYS_FLAG && segment_strip_suffix(&name);
+    jsonw_put_text_if_set(w, "kind", span_text(is_segment ? "segment" : timeline_kind_name(c)));
     jsonw_put_text_if_set(w, "action", span_text(timeline_action_name(c)));
     jsonw_put_text_if_set(w, scope_name(c), c->scope);
-    jsonw_put_text_if_set(w, "name", c->name);
+    jsonw_put_text_if_set(w, "name", name);
     jsonw_put_text_if_set(w, "about", c->more);
     if (!c->line && c->row == KEYS_FLAG && c->action == TIMELINE_CHANGED) {
         struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), c->scope, SPAN("/"), c->name);

@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
+#include "core/flagset/segment.h"
 
 /* Copies the changes of the refused request, with their current versions. Returns false if there
  * are none that a draft could hold, or if the caller may not read and propose them all. */
@@ -67,7 +68,7 @@ static const char *find_way(const struct rest_call *call, const struct change_se
             r = (struct request){ .type = REQUEST_DELETE, .del.key = x->key };
         writable = writable && config_authorize(c->world, &r) == ERR_OK;
         rolls = rolls && (span_starts(x->key, keys_prefix(KEYS_CONFIG)) ||
-                          (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes));
+                          (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes && !segment_is_key(x->key)));
     }
     if (e == ERR_GUARD_ROLLOUT && !rolls)
         return NULL;

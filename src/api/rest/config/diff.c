@@ -2,6 +2,7 @@
  * Only with own=false does what an environment inherits decide which keys are listed. */
 #include "api/rest/change/change.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 enum { DIFF_ITEMS_MAX = 1000 };
 
@@ -192,11 +193,13 @@ static void item(void *context, struct span rest, const struct kv_version *from,
         g->truncated = true;
         return;
     }
+    bool is_segment = segment_key_split(kv_key(from ? from : to), &environment, &key);
     if (!g->d->flags)
         config_split_key(kv_key(from ? from : to), &environment, &key);
-    else if (!flagset_key_split(kv_key(from ? from : to), &environment, &key))
+    else if (!is_segment && !flagset_key_split(kv_key(from ? from : to), &environment, &key))
         return;
     jsonw_object(w);
+    jsonw_put_string_if_set(w, "kind", is_segment ? "segment" : NULL);
     jsonw_put_text(w, "key", key);
     jsonw_put_text(w, "change", !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));
     if (from)

@@ -1,6 +1,7 @@
 /* Writes the diff of two values, and the kind and name of a key, as JSON. */
 #include "api/rest/change/change.h"
 #include "core/diff/diff.h"
+#include "core/flagset/segment.h"
 
 /* Parses the old or new value of a change. Returns NULL if the JSON parser rejects it. */
 static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
@@ -106,7 +107,7 @@ void change_encode_key_json_fields(struct jsonw *w, struct span key)
             rest = span_from(rest, environment.len + 1);
         }
     }
-    jsonw_put_string(w, "kind", kind);
+    jsonw_put_string(w, "kind", segment_key_split(key, &environment, &rest) ? "segment" : kind);
     jsonw_put_text_if_set(w, "environment", environment);
     jsonw_put_text(w, "key", rest);
 }

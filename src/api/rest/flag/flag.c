@@ -1,6 +1,7 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
 #include "api/rest/change/transaction.h"
 #include "api/rest/change/change.h"
+#include "api/rest/flag/segments.h"
 #include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/usage.h"
@@ -10,7 +11,9 @@
 #include "base/time.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
+#include "core/flagset/segment.h"
 #include "core/flagset/targeting.h"
+#include "core/project/project.h"
 #include "wire/protobuf/protobuf.h"
 
 enum flag_ask {
@@ -40,6 +43,7 @@ struct flag_call {
     struct span environment, name, if_version, after, prefix;
     bool create_only, own; /* own: without what is inherited */
     bool wants_usage, history, rules;
+    bool segments; /* It reads segments instead of flags. `name` is then the stored name. */
     struct flag_usage usage;
     bool narrowed;    /* The caller's key has supplied `prefix`. */
     struct span body; /* of a PUT */
@@ -65,7 +69,7 @@ struct asking {
 static bool take_read_parameter(struct asking *a, struct span name, struct span value)
 {
     struct flag_call *f = a->flag;
-    bool lists = f->ask == FLAG_LIST, yes = span_is(value, "true");
+    bool lists = f->ask == FLAG_LIST, flags = lists && !f->segments, yes = span_is(value, "true");
     if (span_is(name, "own"))
         f->own = yes;
     else if (span_is(name, "stable"))
@@ -74,9 +78,9 @@ static bool take_read_parameter(struct asking *a, struct span name, struct span 
         f->after = value;
     else if (span_is(name, "prefix") && lists)
         f->prefix = value;
-    else if (span_is(name, "usage") && lists)
+    else if (span_is(name, "usage") && flags)
         f->wants_usage = yes;
-    else if (span_is(name, "rules") && lists)
+    else if (span_is(name, "rules") && flags)
         f->rules = yes;
     else if (span_is(name, "history") && !lists)
         f->history = yes;
@@ -101,7 +105,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->flag->environment = value;
     else if (what <= FLAG_GET && take_read_parameter(a, name, value))
         return ERR_OK;
-    else if (span_is(name, "unused_for") && what == FLAG_LIST)
+    else if (span_is(name, "unused_for") && what == FLAG_LIST && !a->flag->segments)
         return take_unused_for(a, value);
     else if (span_is(name, "force") && what == FLAG_DELETE)
         a->call->consent.forced = span_is(value, "true");
@@ -436,7 +440,8 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     c->levels = f->n_levels;
     c->revision = f->history ? 0 : f->revision;
     c->n_also = 0;
-    /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
+    if (f->definition.len && flag_plan_trial(c, kv, f->name, f->definition, arena))
+        return ERR_OK;
     if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)
         plan_all(c, arena);
     else if (f->ask == OFREP_EVENTS)
@@ -457,6 +462,7 @@ static enum err read_name(struct asking *a)
         !(f->ask == OFREP_ONE && f->name.len && f->name.len <= OFREP_NAME_MAX))
         return http_refuse(a->detail, ERR_BAD_REQUEST,
                            "a flag's name has 1 to 100 bytes, none of them a blank or slash");
+    f->name = f->segments ? segment_stored_name(f->name, a->arena) : f->name;
     return ERR_OK;
 }
 
@@ -467,6 +473,7 @@ static enum err read_ask(const struct http_request *http, struct arena *arena, s
     bool named = what != FLAG_LIST && what != OFREP_ALL && what != OFREP_EVENTS;
     c->flag = a.flag;
     a.flag->ask = what;
+    a.flag->segments = c->route == ROUTE_SEGMENTS || c->route == ROUTE_SEGMENT;
     enum err e = read_environment(&a);
     if (e == ERR_OK && named)
         e = read_name(&a);
@@ -586,7 +593,7 @@ static void trace_write(struct jsonw *w, struct span lines)
 static struct span from_of(const struct answering *a, const struct kv_version *v)
 {
     struct span environment = SPAN_NONE, name;
-    bool flag = flagset_key_split(kv_key(v), &environment, &name);
+    bool flag = flagset_key_split(kv_key(v), &environment, &name) || segment_key_split(kv_key(v), &environment, &name);
     return flag && !span_equal(environment, a->flag->environment) ? environment : SPAN_NONE;
 }
 
@@ -682,7 +689,7 @@ static const struct kv_version *next_flag(const struct kv_range_result **levels,
 void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
                            const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v);
+    struct span by = kv_author(kv, v), environment, name;
     char why[FLAG_WHY_MAX];
     struct arena arena;
     struct fval any;
@@ -693,6 +700,8 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     arena_open(&arena, w->out->alloc);
     if (rollout_get_served_version_info(view, v).staged) /* It is a blend of two definitions. */
         jsonw_put_string(w, "audience", "changing in a rollout");
+    else if (!v->tombstone && segment_key_split(kv_key(v), &environment, &name))
+        jsonw_put_string(w, "audience", segment_audience(kv_value(v), project_name_of(name), &arena));
     else if (!v->tombstone)
         jsonw_put_string(w, "audience", flagset_audience(kv_value(v), &arena));
     jsonw_name(w, "definition");
@@ -722,7 +731,9 @@ static const struct kv_version *served_version(const struct answering *a,
 
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
-    jsonw_put_text(w, "name", name_of(v));
+    struct span name = name_of(v);
+    segment_strip_suffix(&name);
+    jsonw_put_text(w, "name", name);
     jsonw_put_text_if_set(w, "from", from_of(a, v));
     flag_definition_write(w, a->kv, a->view, served_version(a, v));
 }
@@ -813,7 +824,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
 
 static bool may_read_shared_rules(const struct answering *a)
 {
-    for (size_t i = 0; (a->call->filter || a->flag->narrowed) && i < a->flag->n_levels; i++) {
+    for (size_t i = 0; (a->call->filter || a->flag->prefix.len) && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
         if (kv_get(a->kv, key, 0) && !config_caller_may_read(a->call->world, key))
             return false;
@@ -865,7 +876,7 @@ void rest_name_listed_flags(const struct rest_call *call, const struct reply *re
     u->environment = call->flag->environment;
     u->names = ARENA_ARRAY(arena, struct span, FLAG_LIST_MAX);
     while (u->n < FLAG_LIST_MAX && (v = next_flag(levels, at, n)) != NULL)
-        if (name_of(v).len <= OFREP_NAME_MAX)
+        if (name_of(v).len <= OFREP_NAME_MAX && !segment_is_key(kv_key(v)))
             u->names[u->n++] = arena_copy(arena, name_of(v));
 }
 
@@ -876,14 +887,15 @@ static const struct kv_version *flags_write(const struct answering *a, const str
     enum { PAGE_BYTES = 4 << 20 };
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX];
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = ranges_of(reply, levels), told = 0;
-    size_t needed = rest_max_items_to_list_for_page(a->call);
+    /* list.c cuts a page of flags, for which it needs one more. */
+    size_t needed = rest_max_items_to_list_for_page(a->call) - a->flag->segments;
     struct flag_usage *usage = rest_flag_usage(a->call);
     const struct kv_version *v, *last = NULL;
-    jsonw_put_array(w, "flags");
+    jsonw_put_array(w, a->flag->segments ? "segments" : "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX && needed &&
            w->out->len < PAGE_BYTES) {
         last = v;
-        if (!is_listed(a, name_of(v)) || (usage && !flag_usage_passes_filter(usage, name_of(v), v)))
+        if (segment_is_key(kv_key(v)) != a->flag->segments || !is_listed(a, name_of(v)) || (usage && !flag_usage_passes_filter(usage, name_of(v), v)))
             continue;
         needed--;
         jsonw_object(w);
@@ -912,14 +924,14 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         jsonw_put_text(w, "next", name_of(last));
     rest_mark_list_if_acl_filtered(w, a->call);
     bool merged = !a->flag->own && !a->flag->after.len &&
-                  (!a->flag->prefix.len || a->flag->narrowed) && !a->flag->revision;
+                  (!a->flag->prefix.len || a->flag->narrowed || a->flag->segments) && !a->flag->revision;
     enum err e = ERR_OK;
     if (a->flag->rules && !a->call->filter) {
         e = rules_write(a, w);
     } else if (merged && may_read_shared_rules(a)) {
         open_answering(a);
-        jsonw_name(w, "$evaluators");
-        fval_write(flagset_shared(a->set), w->out);
+        jsonw_name(w, a->flag->segments ? "shared" : "$evaluators");
+        flag_write_evaluators(a->call, a->set, !a->flag->segments, a->flag->prefix, w->out);
     }
     http_finish_json_response(w, 200, a->arena, out);
     if (e != ERR_OK)
@@ -948,7 +960,7 @@ void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
     else if (reply->range.n)
         item(&a, reply->range.items[0], 200, out);
     else
-        http_build_error(ERR_FLAG_NOT_FOUND, NULL, arena, out);
+        http_build_error(a.flag->segments ? ERR_SEGMENT_NOT_FOUND : ERR_FLAG_NOT_FOUND, NULL, arena, out);
 }
 
 /* ---- OFREP's stream: what came asks to evaluate anew (OpenFeature protocol, ADR 0008) ---- */

@@ -112,11 +112,18 @@ static bool add_level(const struct flag_reader *r, size_t level, struct arena *a
     return complete && part->n <= FLAGSET_FLAGS_MAX;
 }
 
+static bool reader_has_key(const void *reader, struct span key)
+{
+    return flag_scope_has_key(reader, key);
+}
+
 bool flag_scope_list(const struct flag_reader *r, struct arena *arena, struct flagset_part *out)
 {
     *out = (struct flagset_part){ .n = 0 };
     for (size_t i = 0; i < r->n_levels; i++)
         if (!add_level(r, i, arena, out))
             return false;
+    out->may_read = reader_has_key;
+    out->reader = memcpy(ARENA_NEW(arena, struct flag_reader), r, sizeof(*r));
     return true;
 }

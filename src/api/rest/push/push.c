@@ -24,6 +24,7 @@ static const char *const tells[PUSH_TELLS] = {
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) [PUSH_##NAME] = name,
 #include "api/rest/push/push.def"
+#include "core/flagset/segment.h"
 #undef ASK
 #undef TELL
 };
@@ -510,6 +511,15 @@ static bool flag_change(struct jsonw *w, const struct kv *kv, const struct deliv
         from = level_of(s, span_from(key, keys_prefix(KEYS_FLAGSET).len));
     if (from == s->n_levels && !effective(kv, s, KEYS_FLAG, now, arena, &name, &v, &from))
         return false;
+    if (segment_is_key(key)) { /* The client lists the flags again, which brings their segments. */
+        jsonw_object(w);
+        jsonw_put_string(w, "flag", "$evaluators");
+        jsonw_put_text(w, "environment", s->environment);
+        jsonw_put_text(w, "segment", span_cut(&name, '/'));
+        jsonw_put_raw(w, "definition", SPAN("null"));
+        jsonw_object_end(w);
+        return true;
+    }
     if (!v) {
         gone_write(w, "flag", name, s->environment);
         return true;
@@ -655,7 +665,7 @@ bool rest_encode_rollout_update(const struct delivery_scope *s,
     jsonw_array(&x.w);
     for (size_t i = 0; i < step->n; i++) {
         const struct kv_version *now = step->changes[i]->now;
-        if (s->kind == DELIVERY_FLAGS && span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)))
+        if (s->kind == DELIVERY_FLAGS && (span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)) || segment_is_key(kv_key(now))))
             x.any = flag_change(&x.w, step->after.kv, s, now, arena) || x.any;
         else
             step_key(&x, kv_key(now));

@@ -8,7 +8,7 @@
 
 static struct span body_of(const struct options *o, struct arena *arena)
 {
-    const struct option_list *flags = option_list(o, "flag");
+    const struct option_list *flags = option_list(o, "flag"), *segments = option_list(o, "segment");
     struct jsonw w;
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -27,6 +27,12 @@ static struct span body_of(const struct options *o, struct arena *arena)
     for (int i = 0; i < flags->n; i++)
         jsonw_text(&w, span_text(flags->items[i]));
     jsonw_array_end(&w);
+    if (segments->n) { /* A server of release 0.4 refuses the field. */
+        jsonw_put_array(&w, "segments");
+        for (int i = 0; i < segments->n; i++)
+            jsonw_text(&w, span_text(segments->items[i]));
+        jsonw_array_end(&w);
+    }
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }
@@ -50,7 +56,7 @@ static void print_differences(const struct options *o, const json_t *answer)
     fflush(stdout);
     cli_error(EXIT_DONE, "differences: %lld%s%s", n,
               n > (long long)json_array_size(items) ? ", not all of them shown" : "",
-              n ? ". To promote, add names of configs, --flag NAME, or --all for all configs" : "");
+              n ? ". To promote, add names of configs, --flag NAME, --segment NAME, or --all for all configs" : "");
 }
 
 static void print_notes(const json_t *preview, const char *field, const char *start)
@@ -86,7 +92,7 @@ static int preview(const struct options *o, bool lists, struct buf *path, const 
 
 static int run_promote(const struct options *o, struct arena *arena)
 {
-    bool lists = !o->n_args && !option_given(o, "flag") && !option_flag(o, "all");
+    bool lists = !o->n_args && !option_given(o, "flag") && !option_given(o, "segment") && !option_flag(o, "all");
     const char *plan = NULL;
     struct buf path, dry;
     if (!option_text(o, "from") || !option_text(o, "to"))
@@ -117,14 +123,15 @@ static int run_promote(const struct options *o, struct arena *arena)
 static const struct cli_option options[] = {
     { "from", OPTION_TEXT, "ENVIRONMENT", .text = "the environment to copy from" },
     { "to", OPTION_TEXT, "ENVIRONMENT", .text = "the environment to change" },
-    { "flag", OPTION_LIST, "NAME", .text = "promote this flag", .names = NAMES_FLAG },
+    { "flag", OPTION_LIST, "NAME", .text = "promote this flag, with the segments that the target lacks", .names = NAMES_FLAG },
+    { "segment", OPTION_LIST, "NAME", .text = "promote this segment", .names = NAMES_FLAG },
     { "all", OPTION_FLAG, .text = "promote all configs, of the project if one is selected" },
     { "prune", OPTION_FLAG, .text = "also delete what --from lacks" },
 };
 
 static const struct cli_verb promote_verbs[] = {
     { "[KEY|PREFIX/...]", VERB_WRITES, run_promote, .names = { NAMES_CONFIG, .arg = 0 },
-      .options = { options, options + 1, options + 2, options + 3, options + 4, &opt_draft,
+      .options = { options, options + 1, options + 2, options + 3, options + 4, options + 5, &opt_draft,
                    &opt_rollout, &opt_wait, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now },
       .risk = "This changes the target environment.", .confirms = true, .patient = true },

@@ -39,13 +39,13 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
         return false;
     else
         jsonw_put_number(&w, field, number);
-    if (o->of == &flag_command)
-        jsonw_put_string(&w, "kind", "flag");
+    if (o->of == &flag_command || o->of == &segment_command)
+        jsonw_put_string(&w, "kind", o->of->name);
     jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
     jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
     if (option_flag_if_declared(o, "everything")) {
         jsonw_put_bool(&w, "everything", true);
-    } else if (option_flag(o, "prefix")) {
+    } else if (option_flag_if_declared(o, "prefix")) {
         jsonw_put_string_if_set(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
     } else if (o->n_args == 2) {
         jsonw_put_string_if_set(&w, "key", o->args[1]);
@@ -96,7 +96,6 @@ static int check_empty_prefix(const struct options *o)
  * version), which deletes whatever was created after that revision. */
 static void warn_of_deletions(const struct options *o, const json_t *result)
 {
-    bool flags = o->of == &flag_command;
     const char *target = o->args[0];
     const json_t *item;
     int64_t revision;
@@ -108,7 +107,7 @@ static void warn_of_deletions(const struct options *o, const json_t *result)
             continue;
         cli_error(
             EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
-            flags ? "flag" : "config", terminal_escape_single_line(jsonr_get_string(item, "key")),
+            jsonr_get_string(item, "kind"), terminal_escape_single_line(jsonr_get_string(item, "key")),
             is_revision ? "revision " : "", target[0] == 'v' || is_revision ? target : "that time");
         if (is_revision && o->n_args == 2)
             cli_error(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
@@ -121,12 +120,12 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
     json_t *result;
     if (cli_change_way(o))
         return cli_submit_change(o, path, body);
-    bool by_name = !option_flag(o, "prefix") && !option_flag_if_declared(o, "everything");
+    bool by_name = !option_flag_if_declared(o, "prefix") && !option_flag_if_declared(o, "everything");
     int status = cli_send_bulk_write(o, path, body, !by_name, &result);
     int64_t changed = jsonr_get_integer(result, "changed");
     if (status == EXIT_DONE && by_name)
         status = check_names(o, changed);
-    else if (status == EXIT_DONE && !changed && option_flag(o, "prefix"))
+    else if (status == EXIT_DONE && !changed && option_flag_if_declared(o, "prefix"))
         status = check_empty_prefix(o);
     if (status == EXIT_DONE && result)
         cli_print_batch_result(o, result);
@@ -143,15 +142,15 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
 
 static int check_selection(const struct options *o)
 {
-    if (!option_flag_if_declared(o, "everything") && !option_flag(o, "prefix") && o->n_args < 2)
+    if (!option_flag_if_declared(o, "everything") && !option_flag_if_declared(o, "prefix") && o->n_args < 2)
         return cli_error(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
                                      "the revision, or give --prefix or --everything");
     if (option_flag_if_declared(o, "everything") &&
-        (option_flag(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
+        (option_flag_if_declared(o, "prefix") || option_text(o, "environment") || o->n_args > 1))
         return cli_error(EXIT_USAGE, "rollback: --everything covers all environments, so it "
                                      "excludes keys, --prefix and --environment; for one "
                                      "whole environment use --prefix without a key");
-    if (option_flag(o, "prefix") && o->n_args > 2)
+    if (option_flag_if_declared(o, "prefix") && o->n_args > 2)
         return cli_error(EXIT_USAGE, "rollback: --prefix takes one prefix");
     return EXIT_DONE;
 }
@@ -185,7 +184,7 @@ static int run_rollback(const struct options *o, struct arena *arena)
 void rollback_add_default_target(struct options *o, struct arena *arena)
 {
     int at = o->verb->run == cli_run_flag_rollback_command;
-    if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag(o, "prefix") ||
+    if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag_if_declared(o, "prefix") ||
         option_flag_if_declared(o, "everything") || target_field(o->args[at], arena))
         return;
     o->args[o->n_args++] = o->args[at];
@@ -195,13 +194,14 @@ void rollback_add_default_target(struct options *o, struct arena *arena)
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)
 {
     struct options without_verb = *o;
+    const char *kind = o->of->name;
     without_verb.n_args--;
     memcpy(without_verb.args, o->args + 1, (size_t)o->n_args * sizeof(o->args[0]));
-    if (o->n_args == 2 && !option_flag(o, "prefix"))
+    if (o->n_args == 2 && !option_flag_if_declared(o, "prefix"))
         return cli_error(
             EXIT_USAGE,
-            "flag rollback: requires the version to return to and the flag's name, as in confman "
-            "flag rollback v3 NAME, or --prefix; confman flag history NAME lists the versions");
+            "%s rollback: requires the version to return to and the %s's name, as in confman "
+            "%s rollback v3 NAME%s; confman %s history NAME lists the versions", kind, kind, kind, o->of == &flag_command ? ", or --prefix" : "", kind);
     return run_rollback(&without_verb, arena);
 }
 

@@ -20,7 +20,7 @@
 
 static void path_of(struct buf *path, const struct options *o, const char *name, const char *verb)
 {
-    buf_text(path, "/v1/flags");
+    buf_text(path, o->of == &segment_command ? "/v1/segments" : "/v1/flags");
     if (name) {
         buf_u8(path, '/');
         path_add(path, name, "");
@@ -115,7 +115,7 @@ static void definition_cell(struct table *t, const json_t *version)
     table_add_list_cell(t, json_object_get(version, "approvers"));
 }
 
-static int run_history(const struct options *o, struct arena *arena)
+int cli_run_flag_history_command(const struct options *o, struct arena *arena)
 {
     static const struct column columns[] = {
         { "REVISION", "%s", .field = "revision" },
@@ -605,7 +605,7 @@ static const struct cli_verb flag_verbs[] = {
     { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everyone gets its off variant",
       .options = { WRITE_OPTIONS, &opt_own } },
-    { "history NAME", VERB_READS, run_history, .names = { NAMES_FLAG, .arg = 1 },
+    { "history NAME", VERB_READS, cli_run_flag_history_command, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
     { "diff [NAME]", VERB_READS, cli_run_diff_command,

@@ -1,5 +1,7 @@
-/* Finds the conflicts that keep a draft from being published. There are two kinds:
+/* Finds the conflicts that keep a draft from being published. There are three kinds:
  * - One of the draft's keys was written after the draft was proposed.
+ * - The draft overrides an inherited flag or segment that was written after the draft was proposed.
+ *   The draft usually holds a copy of the older definition, which would undo that write.
  * - The draft would switch on an inherited flag that was switched off after the draft was
  *   proposed. */
 #include "core/config/change/draft_conflicts.h"
@@ -9,6 +11,7 @@
 #include "core/rollout/rollout.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 /* Computes the values affected by the change set's writes to flags and environment records, or
  * returns NULL if it has no such writes. Only these writes can make an environment use a different
@@ -53,10 +56,34 @@ const char *draft_explain_changed_key(struct span key, struct arena *arena)
 {
     enum reference_kind kind;
     struct span environment, name, what = span_from(key, KEYS_RESERVED.len);
-    if (link_parse_store_key(key, &kind, &environment, &name) && kind != LINK_RULE)
+    if (segment_key_split(key, &environment, &name) ||
+        (link_parse_store_key(key, &kind, &environment, &name) && kind != LINK_RULE))
         what = arena_format_span(arena, "%.*s in %.*s", SPAN_ARG(name), SPAN_ARG(environment));
     return arena_format(arena, "%.*s was changed since the draft was proposed: propose it again",
                         SPAN_ARG(what));
+}
+
+/* If `x` overrides an inherited flag or segment, returns the key whose write or deletion has changed
+ * that definition since the draft was proposed. */
+static struct span find_changed_original(const struct change *x, const struct draft *d,
+                                         const struct kv *kv, struct arena *arena)
+{
+    enum reference_kind kind;
+    struct span chain[ENVIRONMENT_LEVELS_MAX], name;
+    if (x->deletes || !link_parse_store_key(x->key, &kind, &chain[0], &name) || kind != LINK_FLAG ||
+        kv_get(kv, x->key, 0))
+        return SPAN_NONE;
+    size_t n = environment_load_current_ancestry(kv, chain[0], arena, chain);
+    for (size_t i = 1; i < n; i++) {
+        const struct kv_version *v;
+        if (!kv_versions(kv, flagset_key(arena, chain[i], name), 0, &v, 1))
+            continue;
+        if (draft_key_is_newer(v, d->record))
+            return kv_key(v);
+        if (!v->tombstone)
+            break;
+    }
+    return SPAN_NONE;
 }
 
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
@@ -81,6 +108,11 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
             if (!all.why[i] && span_equal(c->items[i].key, v->cause))
                 all.why[i] = "it would switch on an inherited flag that was switched off since "
                              "this was proposed";
+    }
+    for (size_t i = 0; i < c->n; i++) {
+        struct span key = find_changed_original(&c->items[i], d, kv, &scratch);
+        if (key.len && !all.why[i])
+            all.why[i] = draft_explain_changed_key(key, arena);
     }
     arena_close(&scratch);
     return all;

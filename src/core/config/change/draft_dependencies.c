@@ -25,6 +25,7 @@
 #include "core/config/guard/impact.h"
 #include "core/config/guard/links.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 /* A config, flag or shared rule that a guarded value depends on, as seen from one environment. */
 struct dependency {
@@ -178,8 +179,11 @@ static void add_targets(struct closure *c, const struct dependency *d)
     if (d->kind == LINK_CONFIG)
         config_for_each_reference(text, d->value.type, c->scratch, on_reference, c);
     else if (text.len)
-        for (const struct flag_target *t = targets_of_flag(c, text); t; t = t->next)
+        for (const struct flag_target *t = targets_of_flag(c, text); t; t = t->next) {
             add_target(c, t->kind, SPAN_NONE, t->name);
+            if (t->kind == LINK_RULE)
+                add_target(c, LINK_FLAG, SPAN_NONE, segment_stored_name(t->name, c->scratch));
+        }
 }
 
 static void look_up(struct closure *c, struct dependency *d)
@@ -281,7 +285,10 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     struct change_set added = { 0 };
     uint64_t digest = 0;
     for (const struct dependency *d = after->first; d; d = d->next) {
-        if (!is_new(before, d) || (d->uncovered && !d->source.len))
+        /* A "$ref" to a shared segment adds no other segment, as in the digests of release 0.4. */
+        struct span name = d->name;
+        bool optional = d->uncovered || (d->kind == LINK_FLAG && segment_strip_suffix(&name));
+        if (!is_new(before, d) || (optional && !d->source.len))
             continue;
         struct span place =
             impact_build_config_or_flag_store_key(d->kind, d->environment, SPAN_NONE, arena);

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/config/change/flag_hash.h"
 #include "core/config/change/promote.h"
+#include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 
 enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
@@ -93,7 +94,11 @@ static enum err pin_hash(struct batch_planner *g, struct change *x)
 static bool compare_file_step(struct batch_planner *g, size_t budget)
 {
     struct change_set *c = g->c;
-    for (; g->at < g->n_given && budget; g->at++, budget--) {
+    if (!g->at) {
+        g->err = import_plan_segments(c, g->kv, g->arena);
+        g->n_given = c->n;
+    }
+    for (; g->err == ERR_OK && g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
         /* Check read permission on each flag here, because the flags' keys were not known when the
          * request was authorized. The response reveals something about their stored definitions,
@@ -120,7 +125,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
         g->bytes += x->key.len + x->value.len;
         arena_reset(&g->scratch);
     }
-    return g->at < g->n_given;
+    return g->err == ERR_OK && g->at < g->n_given;
 }
 
 /* Returns the index of the first item of the file whose key is not less than `key`. */

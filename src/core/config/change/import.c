@@ -3,9 +3,11 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/flag_hash.h"
+#include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
 #include "core/config/guard/impact.h"
+#include "core/flagset/segment.h"
 
 struct importer {
     struct change_set *c;
@@ -240,7 +242,8 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
 
 bool import_key_is_protected_from_deletion(const struct import *import, struct span name)
 {
-    return import->keep.len && span_starts(name, import->keep);
+    return (import->keep.len && span_starts(name, import->keep)) ||
+           (import->flags && segment_strip_suffix(&name));
 }
 
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena)
@@ -288,6 +291,9 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
 {
     const struct import *m = c->import;
     import_convert_file_to_changes(c, arena);
+    enum err planned = import_plan_segments(c, kv, arena);
+    if (planned != ERR_OK)
+        return planned;
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
         /* Check read permission on every flag. The request's earlier authorization covered only as
          * many flags as fit in one transaction. */

@@ -5,6 +5,7 @@
 #include "core/config/config_int.h"
 #include "core/config/project.h"
 #include "core/flag/flag.h"
+#include "core/flagset/segment.h"
 #include "core/secret/secret.h"
 
 struct change_parser {
@@ -149,6 +150,16 @@ static void read_flag(struct change_parser *r)
         add_field_error(r, "value", detail);
 }
 
+static void read_segment(struct change_parser *r)
+{
+    const struct jdoc *value = jdoc_get(r->item, "value");
+    r->x->value = value ? jdoc_serialize(value, r->arena) : SPAN_NONE;
+    r->x->type = KV_JSON;
+    const char *detail = value ? segment_validate(r->x->value, r->arena) : "is missing";
+    if (detail)
+        add_field_error(r, "value", detail);
+}
+
 static void read_flagset(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");
@@ -242,6 +253,7 @@ static const struct kind {
 } kinds[] = {
     { "config", read_config, false, false, { "value", "type" } },
     { "flag", read_flag, true, false, { "value" } },
+    { "segment", read_segment, false, false, { "value" } },
     { "flagset", read_flagset, false, true, { "value" } },
     { "environment", read_environment, false, false, { "value" } },
     { "schema", read_schema, false, false, { "value" } },
@@ -292,6 +304,10 @@ static void read_key(struct change_parser *r, const struct kind *k)
         r->x->key = environment_record_key(r->arena, r->name);
     } else if (k->read == read_schema) {
         detail = read_schema_key(r);
+    } else if (k->read == read_segment) {
+        if (flag_name_validation_error(r->name))
+            detail = "a segment's name must have 1 to 100 bytes, without spaces or slashes";
+        r->x->key = segment_key(r->arena, r->environment, r->name);
     } else if (k->flagset) {
         r->x->key = flag_build_store_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena);
     } else if (k->flag) {
@@ -320,9 +336,8 @@ static void read_item(struct change_parser *r)
         add_field_error(r, "op", "must be set or delete");
     if (!k) {
         add_field_error(r, "kind",
-                        "must be config, flag, flagset, environment, schema or secret_reference; "
-                        "in a transaction also "
-                        "register, deregister or maintenance");
+                        "must be config, flag, segment, flagset, environment, schema or "
+                        "secret_reference; in a transaction also register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)

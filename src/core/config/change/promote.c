@@ -1,12 +1,16 @@
 /* Plans a promotion. The store can change between steps, so no pointers into it are kept.
  *
- * A promoted flag keeps the hash that it has in the source, so that users get the same variants. */
+ * A promoted flag keeps the hash that it has in the source, so that users get the same variants. It
+ * takes along the segments that the target lacks. It never overwrites one, because environments
+ * often have their own testers, and other flags may use it. */
 #include "core/config/change/promote.h"
 #include "core/config/change/batch.h"
 #include "core/config/change/flag_hash.h"
+#include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 #include "core/project/plan.h"
 
 enum { PAGE_KEYS = 100, SOURCE = 0, TARGET = 1 };
@@ -18,6 +22,7 @@ struct step {
     struct arena *arena, *scratch;
     const struct promoted_name *name;
     struct change_walk sides[2];
+    struct segment_scope *segments; /* of both sides; NULL until a flag uses a segment */
 };
 
 #define REFUSE(s, e, ...)                                                                          \
@@ -37,14 +42,23 @@ static void note_secret(void *context, struct span reference)
 
 static const char *kind_of(const struct step *s)
 {
-    return s->name->kind == KEYS_FLAG ? "flag" : "config";
+    struct span name = s->name->name;
+    return s->name->kind != KEYS_FLAG ? "config" : segment_strip_suffix(&name) ? "segment" : "flag";
+}
+
+static struct span shown_name(const struct step *s)
+{
+    struct span name = s->name->name;
+    if (s->name->kind == KEYS_FLAG)
+        segment_strip_suffix(&name);
+    return name;
 }
 
 static void warn(const struct step *s, struct span rest, const char *what, const char *why)
 {
     note(s, &s->p->done.warnings,
          arena_format_span(s->scratch, "%s %.*s%.*s %s in %.*s%s", kind_of(s),
-                           SPAN_ARG(s->name->name), SPAN_ARG(rest), what,
+                           SPAN_ARG(shown_name(s)), SPAN_ARG(rest), what,
                            SPAN_ARG(s->c->environment), why));
 }
 
@@ -64,6 +78,56 @@ static bool adapt_flag(const struct step *s, struct span rest, struct span now, 
         warn(s, rest, "is off", ", and promoting it switches it on");
     }
     return !flag_definitions_equal(x->value, now, s->scratch);
+}
+
+/* True if the request names this segment, or an earlier flag has taken it along. */
+static bool is_planned(const struct step *s, struct span name, struct span key)
+{
+    struct span stored = segment_stored_name(name, s->scratch);
+    for (size_t i = 0; i < s->p->n_names; i++) {
+        const struct promoted_name *n = s->p->names[i].item;
+        if (n->kind == KEYS_FLAG && (n->prefix ? span_starts : span_equal)(stored, n->name))
+            return true;
+    }
+    for (size_t i = s->c->n; i-- > 0 && span_starts(s->c->items[i].key, keys_prefix(KEYS_FLAG));)
+        if (span_equal(s->c->items[i].key, key))
+            return true;
+    return false;
+}
+
+/* A segment that stays missing makes the validation refuse the flag. */
+static void promote_segment(void *context, struct span name)
+{
+    struct step *s = context;
+    if (!s->segments) {
+        s->segments = ARENA_ARRAY(s->scratch, struct segment_scope, 2);
+        segment_scope_open(&s->segments[SOURCE], s->kv, s->p->from, s->scratch);
+        segment_scope_open(&s->segments[TARGET], s->kv, s->c->environment, s->scratch);
+    }
+    struct effective_segment from = segment_scope_find(&s->segments[SOURCE], name);
+    struct effective_segment to = segment_scope_find(&s->segments[TARGET], name);
+    struct span key = segment_key(s->scratch, s->c->environment, name);
+    if (!from.condition || !config_caller_may_read(s->c->world, kv_key(from.version)) ||
+        (to.version && !config_caller_may_read(s->c->world, kv_key(to.version))) ||
+        (to.condition && fval_same(from.condition, to.condition)) ||
+        (!from.shared && !to.shared && is_planned(s, name, key)))
+        return;
+    if (to.version || from.shared) {
+        note(s, &s->p->done.warnings,
+             arena_format_span(s->scratch, "segment %.*s %s in %.*s, so other users get its flags there; %s",
+                               SPAN_ARG(name), to.version ? "differs" : "is missing",
+                               SPAN_ARG(s->c->environment),
+                               from.shared || to.shared ? "a shared segment is not promoted"
+                                                        : "to copy it, promote it by name"));
+        return;
+    }
+    *change_set_add_item(s->c, s->arena) =
+        (struct change){ .key = arena_copy(s->arena, key),
+                         .value = arena_copy(s->arena, kv_value(from.version)),
+                         .type = KV_JSON,
+                         .has_version = true };
+    while (!span_starts(key, s->p->scope))
+        s->p->scope.len--;
 }
 
 /* Decides on a name that only the target has. Returns true if it is deleted. */
@@ -96,10 +160,12 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
                         .type = source ? source->type : 0,
                         .deletes = !source };
     struct span old = now ? kv_value(now) : SPAN_NONE;
-    bool flag = s->name->kind == KEYS_FLAG;
+    bool flag = s->name->kind == KEYS_FLAG && !segment_is_key(x.key);
     s->p->done.seen++;
     x.there = now && span_equal(kv_key(now), x.key);
     secret_refs_find_missing(s->c->world, s->kv, &x, s->scratch, note_secret, s);
+    if (flag)
+        segment_visit_references(x.value, s->scratch->alloc, promote_segment, s);
     if (!source && !prunes(s, rest, now, x.there))
         return;
     if (source &&
@@ -111,7 +177,7 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
     x.key = arena_copy(s->arena, x.key);
     x.value = arena_copy(s->arena, x.value);
     /* A large promotion is planned ahead, and must not overwrite a later kill switch. */
-    x.has_version = flag;
+    x.has_version = s->name->kind == KEYS_FLAG;
     x.version = x.there ? kv_get_cumulative_version_number(now) : 0;
     x.before = x.there ? now : NULL;
     *change_set_add_item(s->c, s->arena) = x;
@@ -129,7 +195,7 @@ static bool open_side(struct step *s, struct span environment, struct change_wal
         if (config_authorize_read(s->c->world, key, end) != ERR_OK)
             REFUSE(s, ERR_PERMISSION_DENIED,
                    "permission denied: the values of %.*s need read on %s \"%.*s\" in %.*s",
-                   SPAN_ARG(environment), kind_of(s), SPAN_ARG(s->name->name), SPAN_ARG(chain[i]));
+                   SPAN_ARG(environment), kind_of(s), SPAN_ARG(shown_name(s)), SPAN_ARG(chain[i]));
         found = found || (end.len ? kv_has_keys(s->kv, key, end) : kv_get(s->kv, key, 0) != NULL);
     }
     if (!s->c->n_faults && !environment_exists(s->kv, environment, s->scratch))
@@ -180,7 +246,7 @@ static enum err plan_name(struct step *s)
     if (!in_source && !n->implied && !(in_target && s->p->prune))
         REFUSE(s, n->kind == KEYS_FLAG ? ERR_FLAG_NOT_FOUND : ERR_CONFIG_NOT_FOUND,
                "environment %.*s has no %s %s%.*s; %s", SPAN_ARG(s->p->from), kind_of(s),
-               n->prefix ? "below " : "", SPAN_ARG(n->name),
+               n->prefix ? "below " : "", SPAN_ARG(shown_name(s)),
                in_target ? "to delete it from the target, promote it with prune"
                          : "check the name, and end a prefix with a slash");
     if (s->c->n_faults || (last && last != n && last->kind == n->kind &&

@@ -11,6 +11,7 @@
 #include "core/config/project.h"
 #include "core/config/change/share.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32 };
@@ -282,9 +283,9 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
         const struct rollout *other = rollout_find_active_by_changed_key(
             rollout_get_rollouts_still_in_effect(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
-        if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
+        if (flag ? segment_is_key(x->key) : !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
-                          "a parent, a schema and rules that flags share cannot be rolled out");
+                          "a parent, a schema and a segment cannot be rolled out");
         if (flag && x->deletes)
             return refuse(out, ERR_ROLLOUT_INVALID, "a rollout cannot delete a flag");
         if (flag && !x->before)
@@ -525,7 +526,7 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
     struct flagsets *sets =
         flagsets_open(arena->alloc, SIZE_MAX, counts, environment_load_current_ancestry);
     const char *error = NULL;
-    struct shared_rules *rules = NULL;
+    struct flagset *set = NULL;
     bool has_own_rules = may_have_own_rules(kv, environment, arena);
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
@@ -536,11 +537,12 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
         if (!flag_might_have_dependencies(mixes[i]) ||
             !compiles_flag(kv, environment, has_own_rules, key, &scratch))
             continue;
-        if (!rules) {
-            rules =
-                shared_rules_open(flagset_shared(flagsets_get(sets, kv, environment)), &scratch);
+        if (!set) {
+            set = flagsets_get(sets, kv, environment);
             *bytes += shared_rules_bytes(kv, environment, &scratch);
         }
+        struct shared_rules *rules = flagset_shared_rules(set);
+        flagset_load_segments(set, mixes[i]);
         *bytes += mixes[i].len;
         if (flag_compile(SPAN("flag"), mixes[i], rules, &scratch, &flag, why) == ERR_OK)
             continue;

@@ -12,6 +12,7 @@
 #include "core/config/guard/explain.h"
 #include "core/config/guard/impact.h"
 #include "core/flag/flag.h"
+#include "core/flagset/segment.h"
 
 enum {
     /* A config with more references does not resolve. Flags have no such limit. */
@@ -517,6 +518,8 @@ size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, 
                                struct span place, struct span name, struct arena *arena,
                                bool (*visit)(void *context, struct span key), void *context)
 {
+    if (kind == LINK_FLAG && segment_strip_suffix(&name)) /* A "$ref" names both kinds of segment. */
+        kind = LINK_RULE;
     struct span full = link_name(kind, exactly, place, name, arena);
     struct tree_node *node = tree_find(&l->targets, &full);
     const struct target *t = node ? target_of(node) : NULL;

@@ -8,6 +8,7 @@
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 /* The most keys of configs, flags and environments that are analyzed for one raw write. */
 enum { RAW_KEYS_MAX = 10000 };
@@ -290,6 +291,7 @@ static enum err check_put(struct raw_check *c, struct kv_put *p)
         return check_record(c, p);
     if (p->ignore_value || !link_parse_store_key(p->key, &kind, &environment, &name))
         return ERR_OK;
+    bool is_segment = kind == LINK_FLAG && segment_strip_suffix(&name);
     c->detail = !environment_name_is_valid(environment) ? ENVIRONMENT_RULE
                 : kind == LINK_CONFIG                   ? config_key_validation_error(name)
                 : kind == LINK_FLAG                     ? flag_name_validation_error(name)
@@ -306,6 +308,7 @@ static enum err check_put(struct raw_check *c, struct kv_put *p)
     char *why = arena_alloc(c->arena, FLAG_WHY_MAX);
     snprintf(why, FLAG_WHY_MAX, "%s", err_native_text(ERR_BODY_TOO_LARGE));
     c->detail = kind == LINK_RULE ? flagset_validate_shared_rules(p->value, c->arena)
+                : is_segment ? segment_validate(p->value, c->arena)
                 : flag_validate(name, p->value, c->arena, why) != ERR_OK ? why
                                                                          : NULL;
     return c->detail ? ERR_FLAG_INVALID : ERR_OK;

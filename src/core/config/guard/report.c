@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/check.h"
 #include "core/config/guard/impact.h"
+#include "core/flagset/segment.h"
 
 enum {
     DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
@@ -127,8 +128,9 @@ static void write_guards(struct jsonw *w, const char *field, const struct reache
 
 static void write_name(struct jsonw *w, const struct impact_value *v)
 {
-    jsonw_put_string(w, "kind", v->kind == LINK_FLAG ? "flag" : "config");
-    jsonw_put_text(w, "key", v->name);
+    struct span name = v->name;
+    jsonw_put_string(w, "kind", v->kind != LINK_FLAG ? "config" : segment_strip_suffix(&name) ? "segment" : "flag");
+    jsonw_put_text(w, "key", name);
 }
 
 static void write_side(struct jsonw *w, const struct impact_value *v, enum impact_side side)

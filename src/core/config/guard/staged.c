@@ -6,6 +6,7 @@
 #include "core/config/guard/impact.h"
 #include "core/config/guard/links.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
 
 struct search {
     struct impact *write;
@@ -150,6 +151,9 @@ void impact_visit_rollout_overlap(struct impact *write_impact, struct impact *wo
 static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
                               const struct impact_value *rule, struct arena *scratch)
 {
+    struct span name = rule->name;
+    if (rule->kind != LINK_RULE && !(rule->kind == LINK_FLAG && segment_strip_suffix(&name)))
+        return false;
     struct kv_txn txn;
     struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
     impact_analysis_consume_cpu_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
@@ -162,7 +166,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
             continue;
         impact_analysis_consume_cpu_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
         if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
-            impact_flag_uses_shared_rule(&flag, rule->name))
+            impact_flag_uses_shared_rule(&flag, name))
             return true;
     }
     return false;
@@ -171,7 +175,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
 static const struct rollout *find_user_of_removed_rule(struct impact *all, struct arena *scratch)
 {
     for (const struct impact_value *v = all->values; v; v = v->next) {
-        if (v->kind != LINK_RULE || v->source[IMPACT_AFTER].len)
+        if (v->source[IMPACT_AFTER].len)
             continue;
         for (size_t i = 0; i < all->rollouts->n && !all->over; i++) {
             if (rollout_uses_rule(all, all->rollouts->items[i], v, scratch))
