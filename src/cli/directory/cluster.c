@@ -5,6 +5,7 @@
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
 #include "core/config/config.h"
+#include "core/flagset/segment.h"
 
 enum {
     CONFIG_PAGE_ITEMS = 1000,
@@ -157,8 +158,10 @@ static void add_stored(struct directory_command *r, const struct object_kind *ki
     const struct jdoc *value =
         kind->body_field ? NULL : directory_parse_json(kv->value, &r->scratch);
     struct span name = span_from(kv->key, strlen(kind->stored));
-    if (directory_is_derived(r, kind, name))
+    if (directory_is_derived(r, kind, name) || segment_is_key(kv->key) != (kind == KIND(SEGMENT)))
         return;
+    if (kind == KIND(SEGMENT))
+        segment_strip_suffix(&name);
     if (kind == KIND(FLAG))
         value = directory_without_pinned_hash(r, name, value);
     add(r, out,
@@ -206,7 +209,7 @@ int directory_fetch_objects_from_raw_keys(struct directory_command *r, struct ob
                                           struct directory_objects *out)
 {
     struct span root = span_text(s.kind->stored);
-    struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),
+    struct pb_range_request m = { .key = s.is_prefix ? ARENA_JOIN(r->arena, root, s.name) : directory_stored_key(s.kind, s.name, r->arena),
                                   .limit = STORED_PAGE_ITEMS };
     if (s.is_prefix)
         m.range_end = kv_prefix_end(m.key, r->arena);

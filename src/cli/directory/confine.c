@@ -4,9 +4,14 @@
 #include "core/config/config.h"
 #include "core/project/project.h"
 
+static bool has_flag_names(const struct object_kind *kind)
+{
+    return kind == KIND(FLAG) || kind == KIND(SEGMENT);
+}
+
 static bool belongs_to_projects(const struct object_kind *kind)
 {
-    return kind == KIND(CONFIG) || kind == KIND(FLAG) || kind == KIND(SCHEMA) ||
+    return kind == KIND(CONFIG) || has_flag_names(kind) || kind == KIND(SCHEMA) ||
            kind == KIND(MEMBER);
 }
 
@@ -16,7 +21,7 @@ static void add_bounds(struct directory_command *r, const struct object_kind *ki
                        struct span start)
 {
     /* A flag's name has no slash, and a member's project is followed by one. */
-    for (const char *c = kind == KIND(FLAG) ? "." : kind == KIND(MEMBER) ? "/" : "./"; *c; c++)
+    for (const char *c = has_flag_names(kind) ? "." : kind == KIND(MEMBER) ? "/" : "./"; *c; c++)
         directory_objects_add(
             &r->bounds,
             (struct managed_object){
@@ -33,6 +38,7 @@ static int add_environment(struct directory_command *r, struct span name)
             break;
         add_bounds(r, KIND(CONFIG), start);
         add_bounds(r, KIND(FLAG), start);
+        add_bounds(r, KIND(SEGMENT), start);
         directory_objects_sort(&r->bounds);
         struct managed_object record;
         int status = directory_fetch_object(r, KIND(ENVIRONMENT), name, &record);
@@ -68,15 +74,15 @@ static const char *why_outside(struct directory_command *r, const struct managed
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     if (!belongs_to_projects(x->kind))
         return arena_format(&r->scratch,
-                            "a directory of project %.*s can have only configs, flags, schemas "
-                            "and members; use the cluster's directory, with no project selected",
+                            "a directory of project %.*s can have only configs, flags, segments, "
+                            "schemas and members; use the cluster's directory, with no project selected",
                             SPAN_ARG(r->project));
     if (!span_equal(project_name_of(key), r->project))
         return arena_format(&r->scratch,
                             "it is outside project %.*s; names in a directory are full, and start "
                             "with \"%.*s%s\"",
                             SPAN_ARG(r->project), SPAN_ARG(r->project),
-                            x->kind == KIND(FLAG) ? "." : "/");
+                            has_flag_names(x->kind) ? "." : "/");
     if (r->bounds.n && environment.len && !directory_has_prefix_of(&r->bounds, x->kind, x->name))
         return arena_format(&r->scratch,
                             "project %.*s has no environment %.*s; see confman project show %.*s",

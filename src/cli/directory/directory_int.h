@@ -80,6 +80,7 @@ struct object_kind {
     const char *body_field;
     /* The prefix of the store keys that hold objects of this kind, such as "confman/flag/". */
     const char *stored;
+    const char *suffix; /* of those keys, or NULL */
     const char *permanent; /* the name of an object that cannot be deleted */
     bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;
@@ -99,6 +100,7 @@ enum {
     KIND_ENVIRONMENT,
     KIND_CONFIG,
     KIND_FLAG,
+    KIND_SEGMENT,
     KIND_SHARED_RULES,
     KIND_SCHEMA,
     KIND_GUARD,
@@ -112,8 +114,11 @@ enum {
 };
 extern const struct object_kind directory_kinds[KIND_COUNT];
 #define KIND(name) (&directory_kinds[KIND_##name])
+/* Returns the store key of an object whose kind has `stored`. */
+struct span directory_stored_key(const struct object_kind *kind, struct span name,
+                                 struct arena *arena);
 #define KIND_SECTIONS                                                                              \
-    "environments, configs, flags, shared_rules, schemas, guards, roles, policies, "               \
+    "environments, configs, flags, segments, shared_rules, schemas, guards, roles, policies, "     \
     "prefix_quotas, user_quotas, projects and members"
 
 /* ---- plans ---- */

@@ -33,8 +33,8 @@ static const char *default_kinds(const struct directory_command *r, bool in_envi
     if (r->options.n_args)
         return "configs";
     if (r->project.len)
-        return in_environment ? "configs,flags" : "configs,flags,schemas";
-    return in_environment ? "environments,configs,flags,shared_rules" : NULL;
+        return in_environment ? "configs,flags,segments" : "configs,flags,segments,schemas";
+    return in_environment ? "environments,configs,flags,segments,shared_rules" : NULL;
 }
 
 static int select_objects(struct directory_command *r)

@@ -70,6 +70,11 @@ bool directory_flag_has_variant(const struct jdoc *flag, struct span variant)
                     : flag && (span_is(variant, "on") || span_is(variant, "off"));
 }
 
+static bool has_segment(struct view *v, struct span environment, struct span name)
+{
+    return find_value(v, KIND(SEGMENT), ARENA_JOIN(v->arena, environment, SPAN("/"), name)).len;
+}
+
 static bool has_target(struct view *v, struct span at, struct target t)
 {
     if (t.is_flag)
@@ -78,7 +83,8 @@ static bool has_target(struct view *v, struct span at, struct target t)
         const struct jdoc *all =
             directory_parse_json(find_value(v, KIND(SHARED_RULES), at), v->arena);
         const struct jdoc *rules = jdoc_get_typed(all, "$evaluators", JDOC_OBJECT);
-        if (rules && jdoc_member(rules, t.name))
+        if ((rules && jdoc_member(rules, t.name)) ||
+            has_segment(v, at, t.name))
             return true;
     }
     return false;

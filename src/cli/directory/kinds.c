@@ -6,6 +6,7 @@
 #include "cli/directory/directory_int.h"
 #include "cli/dry_run.h"
 #include "core/config/guard/text.h"
+#include "core/flagset/segment.h"
 #include "core/policy/policy.h"
 #include "core/schema/schema.h"
 
@@ -301,6 +302,13 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
 
 /* ---- the table of object kinds ---- */
 
+struct span directory_stored_key(const struct object_kind *kind, struct span name,
+                                 struct arena *arena)
+{
+    return ARENA_JOIN(arena, span_text(kind->stored), name,
+                      span_text(kind->suffix ? kind->suffix : ""));
+}
+
 /* Each kind of object has a phase, which orders the writes of `confman apply`. Schemas come first,
  * because the new values must satisfy the new schemas. Guards and quotas come after the values, so
  * that the writes are checked against the guards and quotas that were in force at the start. So do
@@ -321,6 +329,9 @@ const struct object_kind directory_kinds[KIND_COUNT] = {
     [KIND_FLAG] = { "flags", "flag", SCOPE_IN_ENVIRONMENT, 3, 4,
         .txn_kind = "flag", .stored = "confman/flag/", .versioned = true, .rolls_out = true,
         .read = directory_fetch_objects_from_raw_keys, .check = check_txn_item },
+    [KIND_SEGMENT] = { "segments", "segment", SCOPE_IN_ENVIRONMENT, 2, 5,
+        .txn_kind = "segment", .stored = "confman/flag/", .suffix = SEGMENT_SUFFIX,
+        .versioned = true, .read = directory_fetch_objects_from_raw_keys, .check = check_txn_item },
     [KIND_SHARED_RULES] = { "shared_rules", "shared rules", SCOPE_PER_ENVIRONMENT, 2, 5,
         .txn_kind = "flagset", .stored = "confman/flagset/", .versioned = true,
         .read = directory_fetch_objects_from_raw_keys, .check = check_txn_item },

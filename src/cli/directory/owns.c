@@ -19,6 +19,7 @@ static bool files_use_environment(const struct directory_command *r, struct span
     return directory_objects_find(&r->desired, KIND(ENVIRONMENT), name) ||
            directory_objects_find(&r->desired, KIND(SHARED_RULES), name) ||
            matches_any((struct object_selector){ KIND(CONFIG), below, true }, &r->desired) ||
+           matches_any((struct object_selector){ KIND(SEGMENT), below, true }, &r->desired) ||
            matches_any((struct object_selector){ KIND(FLAG), below, true }, &r->desired);
 }
 

@@ -14,7 +14,7 @@ static struct span object_name(const struct object_kind *kind, struct span name,
                                struct arena *arena)
 {
     if (kind->stored)
-        return ARENA_JOIN(arena, span_text(kind->stored + strlen("confman/")), name);
+        return span_from(directory_stored_key(kind, name, arena), strlen("confman/"));
     return ARENA_JOIN(arena, span_text(kind->txn_kind ? kind->txn_kind : kind->section), SPAN("/"),
                       name);
 }

@@ -29,7 +29,7 @@ static void store(struct plan_simulation *s, struct kv_put put, bool exists)
 static void store_json(struct plan_simulation *s, const struct object_kind *kind, struct span name,
                        struct span json)
 {
-    struct span key = ARENA_JOIN(&s->scratch, span_text(kind->stored), name);
+    struct span key = directory_stored_key(kind, name, &s->scratch);
     store(s, (struct kv_put){ .key = key, .value = json, .type = KV_JSON }, json.len > 0);
 }
 
@@ -209,6 +209,15 @@ static const struct jdoc *find_rule(struct plan_simulation *s, const struct envi
     return NULL;
 }
 
+static bool has_segment(struct plan_simulation *s, const struct environment_node *e,
+                        struct span name)
+{
+    for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = parent_of(s, e))
+        if (find_value(s, KIND(SEGMENT), name_in(s, e, name), true).len)
+            return true;
+    return false;
+}
+
 static uint64_t evaluate_rule(struct plan_simulation *s, const struct environment_node *e,
                               const struct jdoc *rule, int depth)
 {
@@ -217,8 +226,9 @@ static uint64_t evaluate_rule(struct plan_simulation *s, const struct environmen
     if (is_operation && span_is(rule->items[0].name, "$ref")) {
         if (rule->items[0].type != JDOC_STRING || depth == FLAG_DEPTH_MAX || s->steps-- <= 0)
             return 0;
-        rule = find_rule(s, e, rule->items[0].text);
-        return rule ? evaluate_rule(s, e, rule, depth + 1) : VIOLATION_REFERENCE;
+        struct span name = rule->items[0].text;
+        rule = find_rule(s, e, name);
+        return rule ? evaluate_rule(s, e, rule, depth + 1) : has_segment(s, e, name) ? 0 : VIOLATION_REFERENCE;
     }
     if (is_operation ? !span_is(rule->items[0].name, "preserve") : jdoc_is(rule, JDOC_ARRAY))
         for (uint32_t i = 0; i < rule->n; i++)

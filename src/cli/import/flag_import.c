@@ -133,22 +133,18 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     return status;
 }
 
-/* Returns the shared rules that the environment will have after the import. These are the file's
- * rules, which replace the environment's own, plus the rules that the environment inherits. */
+/* Returns the segments that the environment will have after the import. */
 static json_t *rules_after_import(const struct options *o, const json_t *file)
 {
     json_t *rules = json_object();
     struct buf path;
     json_object_update(rules, json_object_get(file, "$evaluators"));
     buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/flags?rules=true");
+    buf_text(&path, "/v1/flags?page_size=1");
     path_query(&path, "environment", option_text(o, "environment"));
     /* Print no errors here; the import request will report an unreachable server. */
     json_t *answer = door_try_latest(o, &path);
-    const json_t *levels = json_object_get(answer, "rules");
-    for (size_t i = json_object_size(rules) ? 1 : 0; i < json_array_size(levels); i++)
-        json_object_update_missing(rules,
-                                   json_object_get(json_array_get(levels, i), "$evaluators"));
+    json_object_update_missing(rules, json_object_get(answer, "$evaluators"));
     json_decref(answer);
     buf_close(&path);
     return rules;
@@ -163,9 +159,7 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     json_decref(known);
     int status = left_out < 0 ? EXIT_USAGE : EXIT_DONE;
     if (status == EXIT_DONE && o->project && strcmp(format, "flagd") != 0) {
-        left_out += flag_move_into_project(o->project, flags, shared, gone);
-        json_decref(shared);
-        shared = NULL;
+        left_out += flag_move_into_project(o->project, flags, &shared, gone);
     }
     for (void *at = json_object_iter(flags); at && o->project && status == EXIT_DONE;
          at = json_object_iter_next(flags, at))

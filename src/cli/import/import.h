@@ -17,8 +17,9 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
 /* Removes from `flags` every flag that depends on a flag in `gone`, the flags that are left out of
  * the import. Reports each removed flag, and returns their number. */
 int flag_heirs(json_t *flags, json_t *gone);
-/* Gives converted flags the project's prefix. Their seeds stay, so no user changes variant. Shared
- * rules belong to no project, so each flag gets a copy of those that it uses. A flag that becomes
- * too large is reported and moved to `gone`. Returns the number of such flags. */
-int flag_move_into_project(const char *project, json_t *flags, const json_t *shared, json_t *gone);
+/* Gives converted flags the project's prefix. Their seeds stay, so no user changes variant. *shared
+ * is replaced by the project's segments that they use, or by NULL. A rule that cannot be a segment
+ * is copied into its flags. A flag that thus becomes too large is reported and moved to `gone`.
+ * Returns the number of such flags. */
+int flag_move_into_project(const char *project, json_t *flags, json_t **shared, json_t *gone);
 int cli_run_flag_import_command(const struct options *o, struct arena *arena);

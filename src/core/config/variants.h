@@ -7,6 +7,9 @@
 bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
                                  struct span definition, struct arena *arena);
 
+struct config_error;
+struct variant_checker;
+
 /* True, with the error in `out`, if the put makes a flag use a segment that its environment lacks
  * after the write. */
 bool flag_put_lacks_segment(struct variant_checker *c, const struct kv_put *put,

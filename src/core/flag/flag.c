@@ -527,13 +527,39 @@ int flag_find_chosen_variant(const struct flag *f, const struct fval *v)
     return find_variant(f, chosen_name(v));
 }
 
+/* Says which condition of a chain of "if" is the first to hold. It runs before the rule itself, and
+ * draws the same random numbers. */
+static void tell_step(const struct flag *f, const struct flag_context *c, const struct frame *top)
+{
+    const struct rule *rule = f->rule;
+    struct prng random = c->random ? *c->random : (struct prng){ 0 };
+    struct run r;
+    struct fval v;
+    if (!rule->op || rule->dynamic || rule->shared || strcmp(rule->op->name, "if") != 0 || rule->n < 2)
+        return;
+    open_run(&r, f, c);
+    r.random = c->random ? &random : NULL;
+    r.steps = FLAG_STEPS_MAX;
+    for (uint32_t i = 0; i + 1 < rule->n; i += 2) {
+        if (!run_rule(&r, &rule->args[i], top, &v))
+            return;
+        if (fval_true(&v)) {
+            tell(c, "step %u of %u matches", i / 2 + 1, rule->n / 2);
+            return;
+        }
+    }
+    tell(c, "no step matches");
+}
+
 static void by_rule(const struct flag *f, const struct flag_context *c, struct flag_result *out)
 {
     static const struct fval nothing = { .type = FVAL_OBJECT };
     struct run r;
     struct fval v;
-    open_run(&r, f, c);
     struct frame top = { NULL, c->values ? c->values : &nothing, 0 };
+    if (c->explain)
+        tell_step(f, c, &top);
+    open_run(&r, f, c);
     const char *failure = run_within(&r, f, c, &top, &v);
     if (failure) {
         tell(c, "%s", failure);

@@ -5,9 +5,17 @@
 #include "core/flagset/flagset_int.h"
 
 /* A segment leaves room in the limits of the flags that use it. */
-enum { DEPTH_MAX = FLAG_DEPTH_MAX / 2, DESCRIPTION_MAX = 1000, PAGE_KEYS = 1000 };
+enum { DEPTH_MAX = FLAG_DEPTH_MAX / 2, NAME_BYTES_MAX = 100, DESCRIPTION_MAX = 1000, PAGE_KEYS = 1000 };
 
 /* ---- keys ---- */
+
+bool segment_name_is_valid(struct span name)
+{
+    bool valid = name.len > 0 && name.len <= NAME_BYTES_MAX;
+    for (size_t i = 0; i < name.len; i++)
+        valid = valid && name.data[i] > ' ' && name.data[i] != 0x7f && name.data[i] != '/';
+    return valid;
+}
 
 struct span segment_stored_name(struct span name, struct arena *arena)
 {
@@ -208,9 +216,9 @@ const struct kv_version *flagset_segment_version(const struct flagset *s, size_t
 
 const struct fval_member *flagset_segment(struct flagset *s, size_t i)
 {
+    if (i < s->n_shared || s->segments[i].raw.len)
+        return &s->shared.members[i];
     struct fval_member *m = &s->segments[i];
-    if (i < s->n_shared || m->raw.len)
-        return m;
     struct span text = arena_copy(&s->arena, kv_value(flagset_segment_version(s, i)));
     const struct fval_member *condition = segment_condition(text, &s->arena);
     if (!condition) /* The flags that use it fail to compile, as with a missing segment. */

@@ -15,6 +15,7 @@
 
 #define SEGMENT_SUFFIX "/segment"
 
+bool segment_name_is_valid(struct span name);
 /* Converts between a segment's name and what its key has in the place of a flag's name. */
 struct span segment_stored_name(struct span name, struct arena *arena);
 /* Removes the suffix from *name. Returns false, and changes nothing, if it has none. */

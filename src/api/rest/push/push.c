@@ -5,6 +5,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
+#include "core/flagset/segment.h"
 #include "base/format.h"
 #include "base/hash.h"
 
@@ -24,7 +25,6 @@ static const char *const tells[PUSH_TELLS] = {
 #define ASK(NAME, name, members, text)
 #define TELL(NAME, name, members, text) [PUSH_##NAME] = name,
 #include "api/rest/push/push.def"
-#include "core/flagset/segment.h"
 #undef ASK
 #undef TELL
 };

@@ -45,6 +45,23 @@ static int add_page(const json_t *page, json_t *flags, json_t *rules)
     return EXIT_DONE;
 }
 
+/* Adds the segments that belong to projects. The shared ones take precedence. */
+static int add_segments(const struct options *o, int64_t revision, json_t *rules)
+{
+    json_t *items = json_array(), *item;
+    size_t i;
+    int status = cli_read_segments(o, o->n_args > 1 ? o->args[1] : NULL,
+                                   !option_flag(o, "inherited"), revision, items, NULL);
+    json_array_foreach(items, i, item)
+    {
+        if (!json_object_get(rules, jsonr_get_string(item, "name")))
+            json_object_set(rules, jsonr_get_string(item, "name"),
+                            json_object_get(json_object_get(item, "definition"), "condition"));
+    }
+    json_decref(items);
+    return status;
+}
+
 int cli_run_flag_export_command(const struct options *o, struct arena *arena)
 {
     json_t *flags = json_object(), *rules = json_object(), *page;
@@ -61,6 +78,8 @@ int cli_run_flag_export_command(const struct options *o, struct arena *arena)
         after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
         json_decref(page);
     } while (status == EXIT_DONE && after[0]);
+    if (status == EXIT_DONE)
+        status = add_segments(o, revision, rules);
     if (json_object_size(rules))
         json_object_set(file, "$evaluators", rules);
     if (status == EXIT_DONE) {

@@ -305,7 +305,7 @@ static void read_key(struct change_parser *r, const struct kind *k)
     } else if (k->read == read_schema) {
         detail = read_schema_key(r);
     } else if (k->read == read_segment) {
-        if (flag_name_validation_error(r->name))
+        if (!segment_name_is_valid(r->name))
             detail = "a segment's name must have 1 to 100 bytes, without spaces or slashes";
         r->x->key = segment_key(r->arena, r->environment, r->name);
     } else if (k->flagset) {

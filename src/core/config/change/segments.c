@@ -120,7 +120,7 @@ static enum err import_one(struct segment_import *s, const struct fval_member *m
     bool edits = old.condition && !fval_same(old.condition, &m->value);
     bool own = old.version ? !old.shared
                            : project.len && project_exists(s->scope.kv, project) &&
-                                 !flag_name_validation_error(m->name);
+                                 segment_name_is_valid(m->name);
     if (own)
         return import_own(s, m, old, edits);
     s->edits_shared |= edits;
