@@ -1,18 +1,49 @@
-// Manages segments, the named conditions that the flags of an environment share.
+// Manages segments, the named groups of users that flags refer to.
 import { h, complain, dialog, field, orStay } from "./dom.js";
 import { conditions, newCondition, validate } from "./flag_conditions.js";
 import { describeCondition } from "./flag_model.js";
 import { call, get, queryOf } from "./http.js";
-import { addButton, cut, hint, input, redraw, rowButton, select } from "./parts.js";
+import { addButton, chip, cut, hint, input, redraw, rowButton, select } from "./parts.js";
 import { review, withFaults } from "./publish.js";
-import { may } from "./rights.js";
+import { canFlag, canFlags, may } from "./rights.js";
+import { fullName, labelled, prefixesOf, shortName } from "./scope.js";
 import { same } from "./value.js";
 
 /**
- * Builds the change that sets these segments; a rule of undefined deletes the segment.
+ * @typedef {object} Segment
+ * @property {string} name
+ * @property {{condition: any, description?: string}} definition
+ * @property {number} [version]
+ * @property {string} [from] the environment that it is inherited from
+ * @property {boolean} [shared] it belongs to no project, and is stored with the other shared ones
+ */
+/** @typedef {import("./scope.js").Project | null} Project */
+
+/**
+ * Returns the segments that the environment has or inherits, by name.
+ * @type {(environment: string, prefix?: string) => Promise<Map<string, Segment>>}
+ */
+const segmentsOf = async (environment, prefix = "") => {
+  /** @type {Segment[]} */
+  const all = [];
+  let shared = {},
+    after = "";
+  do {
+    const page = await get(`/v1/segments?${queryOf({ environment, prefix, after })}`);
+    all.push(...page.segments.filter((/** @type {Segment} */ x) => x.definition));
+    shared = page.shared ?? shared;
+    after = page.next;
+  } while (after);
+  for (const [name, condition] of Object.entries(shared))
+    all.push({ name, definition: { condition }, shared: true });
+  return new Map(all.map((x) => [x.name, x]));
+};
+
+/**
+ * Builds the change that sets these shared segments; a rule of undefined deletes the segment.
  * @type {(environment: string, rules: Record<string, any>) => Promise<any>}
  */
-const segmentChange = async (environment, rules) => {
+const sharedChange = async (environment, rules) => {
   // Lists include inherited segments, so a dry run fetches the environment's own segments and their
   // version.
   const changes = [{ kind: "flagset", environment, op: "delete" }];
@@ -25,12 +56,19 @@ const segmentChange = async (environment, rules) => {
   return { kind: "flagset", environment, from, to: { type: "json", value } };
 };
 
-/** @type {(environment: string) => Promise<Record<string, any>>} */
-const segmentsOf = async (environment) => {
-  const { $evaluators } = await get(`/v1/flags?${queryOf({ environment })}`);
-  if (!$evaluators) throw new Error(`You cannot read the segments of ${environment}.`);
-  return $evaluators;
+/** @type {(environment: string, key: string, old: Segment | undefined, value: any) => any} */
+const ownChange = (environment, key, old, value) => {
+  const before = old && { type: "json", value: old.definition, version: old.version };
+  return {
+    kind: "segment",
+    environment,
+    key,
+    from: old?.from ? undefined : before,
+    inherited: old?.from ? { ...before, environment: old.from } : undefined,
+    to: value && { type: "json", value },
+  };
 };
+
 /** @type {(rule: any) => string[]} */
 const namedBy = (rule) =>
   !rule || typeof rule !== "object"
@@ -46,92 +84,117 @@ const namedBy = (rule) =>
 export const missingSegments = async (rule, from, to) => {
   const needed = new Set(namedBy(rule));
   if (!needed.size) return [];
-  const [source, target] = await Promise.all([from, to].map(segmentsOf));
-  for (const name of needed) if (!target[name]) namedBy(source[name]).forEach((x) => needed.add(x));
-  const missing = Object.entries(source).filter(([name]) => needed.has(name) && !target[name]);
-  return missing.length ? [await segmentChange(to, Object.fromEntries(missing))] : [];
+  const [source, target] = await Promise.all([from, to].map((x) => segmentsOf(x)));
+  for (const name of needed)
+    if (!target.has(name)) namedBy(source.get(name)?.definition).forEach((x) => needed.add(x));
+  const missing = [...source.values()].filter((x) => needed.has(x.name) && !target.has(x.name));
+  const shared = missing.filter((x) => x.shared).map((x) => [x.name, x.definition.condition]);
+  if (shared.length && !may("write", `confman/flagset/${to}`))
+    throw new Error(
+      `The flag needs the shared segment ${shared[0][0]}, which ${to} lacks. Ask an ` +
+        "administrator to add it, or use a segment of the project.",
+    );
+  return [
+    ...missing.filter((x) => !x.shared).map((x) => ownChange(to, x.name, undefined, x.definition)),
+    ...(shared.length ? [await sharedChange(to, Object.fromEntries(shared))] : []),
+  ];
 };
 
-/** @type {(environment: string, name: string, rule?: any) => Promise<any>} */
-const change = async (environment, name, rule) => {
-  const item = await segmentChange(environment, { [name]: rule }),
-    own = item.from ? item.from.value : {};
-  if (!rule && !(name in (own.$evaluators || {})))
-    throw new Error(`${name} is inherited. Delete it where it is set.`);
+/**
+ * Reviews a new definition, or without one the deletion.
+ * @param {string} environment @param {string} name
+ * @param {Segment | undefined} old @param {Segment["definition"]} [definition]
+ */
+async function change(environment, name, old, definition) {
+  const item = old?.shared
+    ? await sharedChange(environment, { [name]: definition?.condition })
+    : ownChange(environment, name, old, definition);
+  const isOwn = old?.shared ? name in (item.from?.value.$evaluators || {}) : item.from;
+  if (!definition && !isOwn) throw new Error(`${name} is inherited. Delete it where it is set.`);
   return orStay(
     review({
       items: [item],
       what: `segment ${name}`,
-      verb: rule ? "Publish" : "Delete",
-      said: `Segment ${name} is ${rule ? "published" : "deleted"}.`,
+      verb: definition ? "Publish" : "Delete",
+      said: `Segment ${name} is ${definition ? "published" : "deleted"}.`,
     }),
   );
-};
+}
 
-/** @type {(environment: string, all: Record<string, any>, old: string) => Promise<any>} */
-const edit = (environment, all, old) => {
-  let rule = old ? all[old] : newCondition();
-  const name = input(old, { readonly: Boolean(old) }),
-    nameField = field("Name", name);
+/** @type {(project: Project, environment: string, old?: Segment) => Promise<any>} */
+const edit = (project, environment, old) => {
+  let condition = old ? old.definition.condition : newCondition();
+  const name = input(old?.name, { readonly: Boolean(old) }),
+    nameField = field("Name", name),
+    about = input(old?.definition.description);
   const rows = h(
     "div",
     {},
-    conditions(rule, [], (to) => (rule = to)),
+    conditions(condition, [], (to) => (condition = to)),
   );
   return dialog({
     title: `${old ? "Segment" : "New segment"} in ${environment}`,
     wide: true,
     action: "Review",
-    body: [nameField, rows],
-    other: old ? { action: "Delete…", submit: () => change(environment, old) } : undefined,
+    body: [nameField, !old?.shared && field("Description", about), rows],
+    other: old && { action: "Delete…", submit: () => change(environment, old.name, old) },
     async submit() {
-      if (!old && (!name.value || name.value in all))
-        nameField.refuse("A segment needs a unique name.");
-      if (!same((await segmentsOf(environment))[name.value], all[name.value]))
+      if (!name.value || /[\s/]/.test(old ? "" : name.value))
+        nameField.refuse("A segment needs a name without spaces or slashes.");
+      const full = old?.name ?? fullName(project, "flag", name.value),
+        now = (await segmentsOf(environment, full)).get(full);
+      if (!old && now) nameField.refuse("A segment of this name exists already.");
+      if (!same(now?.definition, old?.definition))
         throw new Error("Somebody changed this segment meanwhile. Cancel, and open it again.");
-      return validate(rows) ? change(environment, name.value, rule) : orStay(null);
+      const definition = { condition, description: about.value || undefined };
+      return validate(rows) ? change(environment, full, now, definition) : orStay(null);
     },
   });
 };
 
-/** @param {string[]} names @param {string} first */
-export function manageSegments(names, first) {
-  const list = h("div", { class: "group" });
+/** @param {Project} project @param {string[]} names @param {string} first */
+export function manageSegments(project, names, first) {
+  const list = h("div", { class: "group" }),
+    [prefix] = prefixesOf(project, "flag");
   let chosen = first;
   /** @param {string} environment */
   async function draw(environment) {
     if (environment !== chosen) redraw(list);
     chosen = environment;
-    const all = await segmentsOf(environment);
+    const all = [...(await segmentsOf(environment, prefix)).values()];
     if (environment !== chosen) return;
-    const writes = may("write", `confman/flagset/${environment}`);
-    const open = (name = "") =>
-      edit(environment, all, name)
+    const open = (/** @type {Segment | undefined} */ old) =>
+      edit(project, environment, old)
         .then(() => draw(environment))
         .catch(complain);
-    const rows = Object.keys(all).map((name) =>
-      h(
+    const rows = all.map((x) => {
+      const short = shortName(project, "flag", x.name);
+      const writes = x.shared
+        ? may("write", `confman/flagset/${environment}`)
+        : canFlag("propose", environment, `${x.name}/segment`);
+      return h(
         "li",
         {},
-        h("b", {}, name),
-        cut(describeCondition(all[name]), "hint grow"),
-        writes && rowButton("Edit…", () => open(name), `Edit ${name}`),
-      ),
-    );
+        h("b", { title: x.definition.description }, short),
+        cut(describeCondition(x.definition.condition), "hint grow"),
+        x.shared ? chip("shared") : x.from && hint(`from ${x.from}`),
+        writes && rowButton("Edit…", () => open(x), `Edit ${short}`),
+      );
+    });
     redraw(
       list,
-      rows.length > 0 && h("ul", { class: "card rows" }, rows),
-      writes && addButton("New segment", open, ""),
+      rows.length ? h("ul", { class: "card rows" }, rows) : hint(`${environment} has no segments.`),
+      canFlags("propose", environment, prefix) && addButton("New segment", () => open(undefined), ""),
     );
   }
   dialog({
     title: "Segments",
     cancel: "Close",
     body: [
-      hint("A segment is a group of users that the rules of any flag can refer to."),
+      hint("A segment is a group of users that the rules of flags can refer to."),
       field(
         "Environment",
-        select("", names, first, (to) => draw(to).catch(complain)),
+        select("", labelled(project, names), first, (to) => draw(to).catch(complain)),
       ),
       list,
     ],

@@ -203,8 +203,8 @@ export function trial(name, environment, lookUp, mark) {
       refill(result, explanation(d, answer, probe.variant, typed, unmet));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
-      // Trying an edited definition requires read permission on all flags. The published definition
-      // requires less, so fall back to it.
+      // Trying a definition requires read permission on its prerequisites and segments. The
+      // published definition does not, so fall back to it.
       const published =
         /** @type {any} */ (e).status === 403 &&
         (await call("POST", url, { context: context() }).catch(() => null));

@@ -375,7 +375,7 @@ export async function flags(view) {
       titleIn(view, "Flags"),
       "",
       menu("More", [
-        ["Segments…", () => manageSegments(names, current())],
+        ["Segments…", () => manageSegments(project, names, current())],
         writes && ["Import…", bring],
         writes && ["Roll back…", () => rollback("flag", writable, current(), prefix, project)],
         manageEntry(),

@@ -16,7 +16,7 @@ const alive = (v) => (v && !v.deleted ? v : null);
 /** A page of versions, newest first, from a revision back. */
 export async function versions(kind, key, environment, revision = 0, limit = PAGE) {
   const page = await get(
-    kind === "flag"
+    kind === "flag" || kind === "segment"
       ? urlOf(kind, key, environment, { history: true, revision: revision || "" })
       : urlOf(kind, key, environment, { limit, revision: revision || "" }).replace(
           "/config/",

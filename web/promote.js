@@ -35,7 +35,8 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
   // A dry run of a draft passes the guards, which the review then explains.
   const planOf = (/** @type {object} */ body) =>
     post(body, { dry_run: "draft", confirm: true, force: true });
-  const isNamed = (/** @type {any} */ x) => (x.kind === "flag" ? flags : configs)?.includes(x.key);
+  const isNamed = (/** @type {any} */ x) =>
+    (x.kind === "flag" ? flags : x.kind === "config" ? configs : [])?.includes(x.key);
 
   /** @param {any} found the server's list of differences */
   function differences(found) {
@@ -45,7 +46,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     ticked = new Set(copies.filter(isNamed));
     const boxes = items.map((x) =>
       checkbox(
-        [cut(x.key), x.kind === "flag" && hint("flag"), x.change === "removed" && hint("delete")],
+        [cut(x.key), x.kind !== "config" && hint(x.kind), x.change === "removed" && hint("delete")],
         ticked.has(x),
         (on) => (on ? ticked.add(x) : ticked.delete(x)),
       ),
@@ -86,7 +87,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     const all = [...ticked],
       keys = (/** @type {string} */ kind) => all.filter((x) => x.kind === kind).map((x) => x.key);
     const prune = all.some((x) => x.change === "removed"),
-      body = { configs: keys("config"), flags: keys("flag"), prune };
+      body = { configs: keys("config"), flags: keys("flag"), segments: keys("segment"), prune };
     const plan = await planOf(body).catch(withFaults);
     if (!plan.changed) throw new Error(plan.warnings?.join(" ") || "These no longer differ.");
     return orStay(

@@ -29,12 +29,17 @@ import { urlOf } from "./store.js";
 export const TXN_MAX = 60; // changes of one transaction that has a reason
 const SHOWN_MAX = 200,
   TITLE_MAX = 200; // bytes
+const TITLES = {
+  flagset: () => "Shared segments",
+  schema: (key) => `Schema of ${key}`,
+  segment: (key) => `Segment ${key}`,
+};
 const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
 
 /**
  * One change, in the form of a dry run's items.
  * @typedef {object} Item
- * @property {string} kind config, flag, flagset or environment
+ * @property {string} kind config, flag, segment, flagset or environment
  * @property {string} [environment] none for the kind environment, whose key is its name
  * @property {string} [key]
  * @property {any} [from] the environment's own {value, type, version}
@@ -135,7 +140,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
     h(
       "p",
       {},
-      h("b", {}, { flagset: "Segments", schema: `Schema of ${key}` }[kind] ?? key),
+      h("b", {}, TITLES[kind]?.(key) ?? key),
       hint(
         `${environment ? ` in ${environment}` : ""}, ${what}`,
         before?.type &&
@@ -144,7 +149,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
           `, ${before.type} → ${after.type}`,
       ),
     ),
-    valueDiff(before, after, kind === "flag"),
+    valueDiff(before, after, kind === "flag", kind === "segment"),
   );
 }
 

@@ -75,7 +75,9 @@ export const can = (verb, { kind, environment, key }) =>
     ? may("write", `confman/flagset/${environment}`)
     : kind === "environment"
       ? may("write", `confman/env/${key}`)
-      : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
+      : kind === "segment"
+        ? canFlag(verb, environment, `${key}/segment`)
+        : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
 
 // Every project's roles read "application/" and "NAME.", but a team's configs are below "NAME/".
 const isMinor = (prefix) => prefix === "application/" || prefix.endsWith(".");

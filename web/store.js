@@ -15,12 +15,12 @@ export const escapePath = (key) =>
     ? encodeURIComponent(key)
     : key.split("/").map(encodeURIComponent).join("/");
 export const urlOf = (kind, key, environment, more = {}) =>
-  `/v1/${kind === "flag" ? "flags" : "config"}/` +
+  `/v1/${kind === "flag" || kind === "segment" ? `${kind}s` : "config"}/` +
   `${escapePath(key)}?${queryOf({ environment, ...more })}`;
 
 /** A flag in the shape of a config. */
 export const normalized = (kind, x, environment) =>
-  kind === "flag"
+  kind === "flag" || kind === "segment"
     ? { ...x, key: x.name ?? x.flag, environment, type: "json", value: x.definition }
     : x;
 

@@ -102,10 +102,11 @@ class ResultTest(Case):
                           [dict(targetingKey=key) for key in ("user-14999", "user-15000")],
                           dict(users=users))
 
-    def test_shared_rules_that_depend_on_the_flag_are_copied(self):
-        shared = dict(staff=STAFF, half=dict(fractional=[[True, 1], [False, 1]]))
+    def test_large_shared_rules_are_sent_once_unless_they_depend_on_the_flag(self):
+        staff = {"in": [var("targetingKey"), [f"{i:0100}" for i in range(1000)] + ["u1"]]}
+        shared = dict(staff=staff, half={"or": [dict(fractional=[[True, 1], [False, 1]]), staff]})
         rule = {"or": [{"$ref": "staff"}, {"$ref": "half"}]}
-        sdk = self.expect_local(dict(a=when(rule), b=when(rule, bucketing="unleash")),
+        sdk = self.expect_local(dict(a=when(rule), b=when(rule, bucketing="unleash"), c=when(rule)),
                                 [dict(targetingKey=f"u{i}") for i in range(20)], shared)
         self.assertEqual(list(sdk.shared), ["staff"])
 

@@ -202,6 +202,8 @@ REST = [
     *of_rest("FLAG", "DELETE", "/v1/flags/{t}?" + E, None, WRITE, FLAG_PUT),
     *of_rest("FLAG_EVALUATE", "POST", "/v1/flags/{t}:evaluate?" + E, {}, READ, FLAG_PUT),
     *of_rest("FLAG_EXPLAIN", "POST", "/v1/flags/{t}:explain?" + E, {}, READ, FLAG_PUT),
+    *of_rest("SEGMENTS", "GET HEAD", "/v1/segments?" + E, None, READ),
+    *of_rest("SEGMENT", "GET HEAD", "/v1/segments/{t}?history=true&" + E, None, READ),
     *of_rest("FLAG_USAGE", "POST", "/v1/flag-usage?" + E, dict(counts=dict(none=1)), KNOWN),
     *of_rest("OFREP_ONE", "POST", "/ofrep/v1/evaluate/flags/{t}?" + E, {}, READ, FLAG_PUT),
     *of_rest("OFREP_ALL", "POST", "/ofrep/v1/evaluate/flags?" + E, {}, READ),

@@ -30,6 +30,8 @@ schema set typed schema.json
 guard set guarded guard.json
 environment set child --parent default
 flag set f '%s'
+segment set s --users a
+segment set s --users b
 put raw 1
 secret put s a=1
 secret put s a=2
@@ -127,6 +129,12 @@ flag export
 flag rollback v1 f
 flag import flags.json
 flag delete f
+segment list
+segment get s
+segment set s --users c
+segment history s
+segment rollback v1 s
+segment delete s
 rollout start k 4
 rollout list
 rollout history
@@ -351,6 +359,7 @@ change-log why
 client c
 commit 7
 configs p/
+definition '{{"percentage": 100}}'
 domain example.test
 draft 1
 environment child

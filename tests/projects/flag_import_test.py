@@ -35,11 +35,11 @@ class FlagImportTest(ProjectTest):
         for user in map(str, range(40)):
             self.assertEqual(value("half", user), launchdarkly("half.salt", user) >= 0.5)
         self.assertEqual([value("after", user) for user in ("ann", "bob")], [True, False])
-        self.assertFalse(self.root.get("flags?environment=dev").get("$evaluators"))
+        self.assertEqual([x["name"] for x in self.root.get("segments?environment=dev")["segments"]],
+                         ["shop.staff"])
 
-    def test_force_replaces_segments_that_are_in_use(self):
+    def test_an_import_keeps_the_segments_of_earlier_ones(self):
         token = self.root.login("root")
         self.bring("first", token)
-        self.assertIn("--force", self.bring("second", token, status=1).stderr)
-        self.bring("second", token, "--force")
-        self.assertEqual(list(self.root.get("flags")["$evaluators"]), ["second"])
+        self.bring("second", token)
+        self.assertEqual(list(self.root.get("flags")["$evaluators"]), ["first", "second"])

@@ -109,6 +109,55 @@ module.exports = {
   project_of_an_approver: tour("approver", ALL_SECRETS),
   project_of_an_owner: tour("owner", ALL_SECRETS),
 
+  async project_segment_goes_to_production_with_its_flag() {
+    const page = await openShop("developer", "#/flags?project=checkout");
+    await page.menu("More", "Segments…");
+    await page.choose("Environment", "dev");
+    await page.hit("New segment");
+    await page.enter("Name", "staff");
+    await page.enter("Attribute", "email");
+    await page.choose("Operator", "ends with");
+    await page.enter("Value", "@example.com");
+    await page.publish();
+    await page.see("Segment checkout.staff is published.");
+    await page.hit("Close");
+    await page.hit("New flag");
+    await page.enter("Name", "preview");
+    await page.choose("Environment", "dev");
+    await page.hit("Create");
+    await page.hit("Rule");
+    await page.choose("Operator", "in segment");
+    await page.enter("email", "ann@example.com");
+    await page.see("Result: on, by step 1");
+    await page.publish();
+    await page.see("published as version 2");
+    await page.menu("Copy to", "prod…");
+    await page.see("Segment checkout.staff");
+    await page.confirm("Propose");
+    await page.hit(/^Open draft \d/, "link");
+    await page.see("email ends with @example.com");
+
+    const approver = await openShop("approver", new URL(page.url()).hash);
+    await approver.hit("Approve");
+    await approver.hit(/^Publish/);
+    await approver.confirm("Publish");
+    const variant = async (email) => {
+      const path = `${process.env.PAGE_SHOP}/v1/flags/checkout.preview:evaluate?environment=prod`;
+      const options = { data: { context: { email } }, headers: { origin: process.env.PAGE_SHOP } };
+      return (await (await page.request.post(path, options)).json()).variant;
+    };
+    await becomes(() => Promise.all(["a@example.com", "a@other.test"].map(variant)), ["on", "off"]);
+    const changes = ["dev", "prod"].flatMap((environment) => [
+      { op: "delete", kind: "flag", key: "checkout.preview", environment },
+      { op: "delete", kind: "segment", key: "checkout.staff", environment },
+    ]);
+    const { id } = await write(page, "POST", "drafts", { changes });
+    await write(approver, "POST", `drafts/${id}:approve`, {});
+    await write(approver, "POST", `drafts/${id}:publish`, {});
+    await close(approver);
+    await close(page);
+  },
+
   async project_list_shows_problems_and_folds_unused_views() {
     const page = await openShop("root");
     await becomes(() => names(page), ["checkout", "payment", "search"]);

@@ -1,6 +1,6 @@
 """Importing this package fills the table of operations."""
-from model.operations import (access, configs, directories, flags, reviews, secrets, settings,
-                              waiting)
+from model.operations import (access, configs, directories, flags, reviews, secrets, segments,
+                              settings, waiting)
 
-__all__ = ["access", "configs", "directories", "flags", "reviews", "secrets", "settings",
-           "waiting"]
+__all__ = ["access", "configs", "directories", "flags", "reviews", "secrets", "segments",
+           "settings", "waiting"]
