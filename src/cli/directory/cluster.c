@@ -209,7 +209,9 @@ int directory_fetch_objects_from_raw_keys(struct directory_command *r, struct ob
                                           struct directory_objects *out)
 {
     struct span root = span_text(s.kind->stored);
-    struct pb_range_request m = { .key = s.is_prefix ? ARENA_JOIN(r->arena, root, s.name) : directory_stored_key(s.kind, s.name, r->arena),
+    struct pb_range_request m = { .key = s.is_prefix
+                                             ? ARENA_JOIN(r->arena, root, s.name)
+                                             : directory_stored_key(s.kind, s.name, r->arena),
                                   .limit = STORED_PAGE_ITEMS };
     if (s.is_prefix)
         m.range_end = kv_prefix_end(m.key, r->arena);

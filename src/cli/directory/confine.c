@@ -73,10 +73,11 @@ static const char *why_outside(struct directory_command *r, const struct managed
 {
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     if (!belongs_to_projects(x->kind))
-        return arena_format(&r->scratch,
-                            "a directory of project %.*s can have only configs, flags, segments, "
-                            "schemas and members; use the cluster's directory, with no project selected",
-                            SPAN_ARG(r->project));
+        return arena_format(
+            &r->scratch,
+            "a directory of project %.*s can have only configs, flags, segments, "
+            "schemas and members; use the cluster's directory, with no project selected",
+            SPAN_ARG(r->project));
     if (!span_equal(project_name_of(key), r->project))
         return arena_format(&r->scratch,
                             "it is outside project %.*s; names in a directory are full, and start "

@@ -80,7 +80,7 @@ struct object_kind {
     const char *body_field;
     /* The prefix of the store keys that hold objects of this kind, such as "confman/flag/". */
     const char *stored;
-    const char *suffix; /* of those keys, or NULL */
+    const char *suffix;    /* of those keys, or NULL */
     const char *permanent; /* the name of an object that cannot be deleted */
     bool versioned;        /* a write can be made conditional on the object's version */
     bool rolls_out;

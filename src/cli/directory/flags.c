@@ -83,8 +83,7 @@ static bool has_target(struct view *v, struct span at, struct target t)
         const struct jdoc *all =
             directory_parse_json(find_value(v, KIND(SHARED_RULES), at), v->arena);
         const struct jdoc *rules = jdoc_get_typed(all, "$evaluators", JDOC_OBJECT);
-        if ((rules && jdoc_member(rules, t.name)) ||
-            has_segment(v, at, t.name))
+        if ((rules && jdoc_member(rules, t.name)) || has_segment(v, at, t.name))
             return true;
     }
     return false;

@@ -24,11 +24,11 @@ static struct usage find_growth(struct plan_step step, struct span prefix, struc
     arena_reset(arena);
     for (size_t i = 0; i < step.n && step.changes[i]->kind->txn_kind; i++) {
         const struct planned_change *c = step.changes[i];
-        struct span key = c->kind->stored ? directory_stored_key(c->kind, c->name, arena) : ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), c->name);
+        struct span key = c->kind->stored ? directory_stored_key(c->kind, c->name, arena)
+                                          : ARENA_JOIN(arena, SPAN(DIRECTORY_CONFIG_KEYS), c->name);
         struct span environment,
             name = directory_split_env_and_name(c->kind, c->name, &environment);
-        bool by_name =
-            c->kind->scope == SCOPE_IN_ENVIRONMENT && span_starts(name, prefix);
+        bool by_name = c->kind->scope == SCOPE_IN_ENVIRONMENT && span_starts(name, prefix);
         if (!by_name && !span_starts(key, prefix))
             continue;
         u.keys += !c->before - !c->after;

@@ -228,7 +228,9 @@ static uint64_t evaluate_rule(struct plan_simulation *s, const struct environmen
             return 0;
         struct span name = rule->items[0].text;
         rule = find_rule(s, e, name);
-        return rule ? evaluate_rule(s, e, rule, depth + 1) : has_segment(s, e, name) ? 0 : VIOLATION_REFERENCE;
+        return rule                      ? evaluate_rule(s, e, rule, depth + 1)
+               : has_segment(s, e, name) ? 0
+                                         : VIOLATION_REFERENCE;
     }
     if (is_operation ? !span_is(rule->items[0].name, "preserve") : jdoc_is(rule, JDOC_ARRAY))
         for (uint32_t i = 0; i < rule->n; i++)

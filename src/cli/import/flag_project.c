@@ -12,7 +12,8 @@ struct expansion {
     const json_t *rules;
     long values_left;
     const char *project;
-    json_t *segments; /* Gets the rules that become segments. NULL inside one, which can use none. */
+    json_t
+        *segments; /* Gets the rules that become segments. NULL inside one, which can use none. */
 };
 
 static json_t *full_name(const char *project, const char *name)
@@ -61,7 +62,8 @@ static json_t *expand(struct expansion *x, json_t *v, int depth)
         return json_null();
     }
     if (one && json_object_size(v) == 1 && json_object_get(v, "$ref")) {
-        json_t *reference = x->segments ? refer_to_segment(x, jsonr_get_string(v, "$ref"), one) : NULL;
+        json_t *reference =
+            x->segments ? refer_to_segment(x, jsonr_get_string(v, "$ref"), one) : NULL;
         return reference ? reference : expand(x, one, depth + 1);
     }
     if (!json_is_array(v) && !json_is_object(v))

@@ -289,7 +289,8 @@ bool flag_put_lacks_segment(struct variant_checker *c, const struct kv_put *put,
                                   .key = name,
                                   .pointer = SPAN("/targeting") };
     out->message = arena_format_span(
-        arena, "the rule needs the segment \"%.*s\", which environment %.*s lacks; create that first",
+        arena,
+        "the rule needs the segment \"%.*s\", which environment %.*s lacks; create that first",
         SPAN_ARG(utf8_truncate(fval_span(found), FLAG_WHY_MAX)), SPAN_ARG(environment));
     if (!find_definition(c, NULL, environment, name, scratch, &stored))
         return true;

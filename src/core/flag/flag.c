@@ -535,7 +535,8 @@ static void tell_step(const struct flag *f, const struct flag_context *c, const 
     struct prng random = c->random ? *c->random : (struct prng){ 0 };
     struct run r;
     struct fval v;
-    if (!rule->op || rule->dynamic || rule->shared || strcmp(rule->op->name, "if") != 0 || rule->n < 2)
+    if (!rule->op || rule->dynamic || rule->shared || strcmp(rule->op->name, "if") != 0 ||
+        rule->n < 2)
         return;
     open_run(&r, f, c);
     r.random = c->random ? &random : NULL;

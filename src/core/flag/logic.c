@@ -159,9 +159,10 @@ static enum err compile_list(struct compiling *c, const struct fval *v, const st
 static enum err compile_once(struct compiling *c, size_t index, const struct place *p, int depth)
 {
     struct shared_rule *s = &c->shared->rules[index];
-    struct compiling inner = {
-        .arena = c->shared->arena, .shared = c->shared, .why = c->why, .is_shared = index < c->shared->n_pooled
-    };
+    struct compiling inner = { .arena = c->shared->arena,
+                               .shared = c->shared,
+                               .why = c->why,
+                               .is_shared = index < c->shared->n_pooled };
     if (s->compiled)
         return ERR_OK;
     if (s->failure && depth >= s->failed_depth)

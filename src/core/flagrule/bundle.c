@@ -134,7 +134,8 @@ static long find_segment(struct builder *b, struct span name)
     struct segment_use *u = &b->segments[i];
     bool is_shared = (size_t)i < flagset_count_shared(r->set);
     u->examined = true;
-    u->hidden = is_shared ? !r->reads_shared : !flagset_part_has_segment(r->set, &r->part, (size_t)i);
+    u->hidden =
+        is_shared ? !r->reads_shared : !flagset_part_has_segment(r->set, &r->part, (size_t)i);
     if (u->hidden)
         return i;
     struct span text = flagset_segment(r->set, (size_t)i)->raw;
@@ -263,8 +264,8 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
                                ? flagset_flag(r->set, source.name, &source.why)
                                : NULL;
     const uint8_t state[] = { is_over, f != NULL, segments.hidden };
-    source.digest = hash_bytes(span_of(state, sizeof(state)),
-                               hash_bytes(definition, segments.digest));
+    source.digest =
+        hash_bytes(span_of(state, sizeof(state)), hash_bytes(definition, segments.digest));
     size_t visit_steps = 1 + definition.len / 4096;
     b->chains[i].visit_steps = (double)visit_steps;
     if (f && !f->disabled && !f->killed) {

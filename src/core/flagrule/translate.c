@@ -270,8 +270,8 @@ static const struct shared_summary *summarize(struct shared_translations *shared
                              .work_max = WORK_MAX };
     const struct rule *rule = shared_rules_compile(shared->rules, index);
     const struct expr *e = rule ? translate(&t, rule) : &expr_remote;
-    *s = (struct shared_summary){ e, true, t.needs_caller || shared->work > WORK_MAX, t.steps,
-                                  t.kept_bytes, t.peak_bytes };
+    *s = (struct shared_summary){ e,       true,         t.needs_caller || shared->work > WORK_MAX,
+                                  t.steps, t.kept_bytes, t.peak_bytes };
     return s;
 }
 

@@ -55,7 +55,8 @@ static bool shared_is_ours(struct flagset *s, struct span name, int refs)
         s->portability = arena_zero(&s->arena, (size_t)s->shared.n * REFS_MAX);
     uint8_t *known = &s->portability[i * REFS_MAX + refs];
     if (*known == PORTABILITY_UNKNOWN)
-        *known = is_ours(&flagset_segment(s, (size_t)i)->value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
+        *known =
+            is_ours(&flagset_segment(s, (size_t)i)->value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
     return *known == NOT_PORTABLE;
 }
 
@@ -365,7 +366,8 @@ static void document_write(struct flagset *s, const struct flagset_part *part,
                        .text = s->environment.data };
     size_t compiled_before = s->uncached_bytes;
     bool over = !part && s->over;
-    struct used_segments segments = { s, part, ARENA_ARRAY(&s->all->spare, bool, s->shared.n + 1), false };
+    struct used_segments segments = { s, part, ARENA_ARRAY(&s->all->spare, bool, s->shared.n + 1),
+                                      false };
     buf_reset(b);
     buf_text(b, "{\"flags\":{");
     for (size_t i = 0; i < (part ? part->n : s->entries.n) && !over; i++) {

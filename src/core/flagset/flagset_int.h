@@ -26,7 +26,7 @@ struct flagset {
     struct arena arena;         /* of what is shared */
     struct fval shared;         /* all segments; an object */
     struct fval_member *segments; /* its members */
-    uint32_t n_shared;          /* see flagset_count_shared */
+    uint32_t n_shared;            /* see flagset_count_shared */
     struct shared_rules *rules; /* the same, for compiling */
     uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;

@@ -5,7 +5,12 @@
 #include "core/flagset/flagset_int.h"
 
 /* A segment leaves room in the limits of the flags that use it. */
-enum { DEPTH_MAX = FLAG_DEPTH_MAX / 2, NAME_BYTES_MAX = 100, DESCRIPTION_MAX = 1000, PAGE_KEYS = 1000 };
+enum {
+    DEPTH_MAX = FLAG_DEPTH_MAX / 2,
+    NAME_BYTES_MAX = 100,
+    DESCRIPTION_MAX = 1000,
+    PAGE_KEYS = 1000
+};
 
 /* ---- keys ---- */
 

@@ -124,7 +124,9 @@ const char *segment_update(struct span *definition, const struct jdoc *change, s
     const char *refusal = rules ? take_rules(&p, rules, project, arena) : NULL;
     if (refusal)
         return refusal;
-    struct span ids = users ? jdoc_serialize(users, arena) : p.users ? text_of(p.users, arena) : SPAN_NONE;
+    struct span ids = users     ? jdoc_serialize(users, arena)
+                      : p.users ? text_of(p.users, arena)
+                                : SPAN_NONE;
     struct span about = description     ? jdoc_serialize(description, arena)
                         : p.description ? text_of(p.description, arena)
                                         : SPAN_NONE;

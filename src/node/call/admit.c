@@ -532,10 +532,10 @@ size_t admit_estimate_reply_size(const struct reply *reply)
 static bool sends_one_page(const struct call *call)
 {
     const struct rest_call *r = call->rest;
-    return r &&
-           (r->route == ROUTE_FLAGS || r->route == ROUTE_SEGMENTS || r->route == ROUTE_CONFIG_LIST || r->route == ROUTE_KEYS ||
-            (r->page && (r->route == ROUTE_GUARDS || r->route == ROUTE_SCHEMAS ||
-                         r->route == ROUTE_ENVIRONMENTS)));
+    return r && (r->route == ROUTE_FLAGS || r->route == ROUTE_SEGMENTS ||
+                 r->route == ROUTE_CONFIG_LIST || r->route == ROUTE_KEYS ||
+                 (r->page && (r->route == ROUTE_GUARDS || r->route == ROUTE_SCHEMAS ||
+                              r->route == ROUTE_ENVIRONMENTS)));
 }
 
 enum err admit_response(struct call *call, const struct reply *reply)

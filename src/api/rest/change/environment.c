@@ -61,7 +61,8 @@ static const char *check_list(const struct rest_call *call, const struct change_
         if (span_is(kind, "environment") || span_is(kind, "flagset") || span_is(kind, "schema") ||
             !environment_name_is_valid(environment))
             continue;
-        struct change x = { .key = span_is(kind, "segment") ? segment_key(arena, environment, name) : span_is(kind, "flag")
+        struct change x = { .key = span_is(kind, "segment") ? segment_key(arena, environment, name)
+                                   : span_is(kind, "flag")
                                        ? flagset_key(arena, environment, name)
                                        : config_build_store_key(arena, environment, name),
                             .deletes = span_is(jdoc_get_text(item, "op"), "delete") };

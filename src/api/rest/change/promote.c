@@ -108,8 +108,8 @@ static void read_first(struct rest_call *call, struct arena *arena)
 enum err rest_parse_promote_request(const struct http_request *http, struct arena *arena,
                                     struct rest_call *call, const char **detail)
 {
-    static const char *const members[] = { "from",  "to",    "project",    "configs",
-                                           "flags", "segments", "prune", "change_log", NULL };
+    static const char *const members[] = { "from",     "to",    "project",    "configs", "flags",
+                                           "segments", "prune", "change_log", NULL };
     enum err e = change_parse_query(http, arena, call, detail);
     struct change_set *c = call->change;
     struct promotion *p = c->promotion = ARENA_NEW(arena, struct promotion);

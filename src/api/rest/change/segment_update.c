@@ -18,10 +18,12 @@ static enum err update(const struct rest_call *call, const struct kv *kv, const 
     struct span environment = jdoc_get_text(item, "environment"), name = jdoc_get_text(item, "key");
     struct span project = project_name_of(name);
     struct segment_scope scope;
-    segment_scope_open(&scope, kv, environment.len ? environment : call->change->environment, arena);
+    segment_scope_open(&scope, kv, environment.len ? environment : call->change->environment,
+                       arena);
     struct effective_segment old = segment_scope_find(&scope, name);
     bool exists = old.version && !old.shared;
-    enum err e = exists ? config_authorize_read(call->world, kv_key(old.version), SPAN_NONE) : ERR_OK;
+    enum err e =
+        exists ? config_authorize_read(call->world, kv_key(old.version), SPAN_NONE) : ERR_OK;
     if (e != ERR_OK)
         return e;
     *definition = exists ? kv_value(old.version) : SPAN_NONE;
@@ -34,8 +36,9 @@ enum err segment_append_update(const struct rest_call *call, const struct kv *kv
                                const struct jdoc *item, struct arena *arena, struct buf *b,
                                const char **detail)
 {
-    static const char *const fields[] = { "op",    "kind",  "key",         "environment", "if_version",
-                                          "users", "rules", "description", NULL };
+    static const char *const fields[] = { "op",          "kind",        "key",
+                                          "environment", "if_version",  "users",
+                                          "rules",       "description", NULL };
     enum { FIRST_KEPT = 1, END_KEPT = 5 };
     struct span definition = SPAN("{\"condition\":false}");
     enum err e = kv ? update(call, kv, item, arena, &definition, detail)

@@ -68,7 +68,8 @@ static const char *find_way(const struct rest_call *call, const struct change_se
             r = (struct request){ .type = REQUEST_DELETE, .del.key = x->key };
         writable = writable && config_authorize(c->world, &r) == ERR_OK;
         rolls = rolls && (span_starts(x->key, keys_prefix(KEYS_CONFIG)) ||
-                          (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes && !segment_is_key(x->key)));
+                          (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes &&
+                           !segment_is_key(x->key)));
     }
     if (e == ERR_GUARD_ROLLOUT && !rolls)
         return NULL;

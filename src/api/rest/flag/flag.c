@@ -593,7 +593,8 @@ static void trace_write(struct jsonw *w, struct span lines)
 static struct span from_of(const struct answering *a, const struct kv_version *v)
 {
     struct span environment = SPAN_NONE, name;
-    bool flag = flagset_key_split(kv_key(v), &environment, &name) || segment_key_split(kv_key(v), &environment, &name);
+    bool flag = flagset_key_split(kv_key(v), &environment, &name) ||
+                segment_key_split(kv_key(v), &environment, &name);
     return flag && !span_equal(environment, a->flag->environment) ? environment : SPAN_NONE;
 }
 
@@ -701,7 +702,8 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     if (rollout_get_served_version_info(view, v).staged) /* It is a blend of two definitions. */
         jsonw_put_string(w, "audience", "changing in a rollout");
     else if (!v->tombstone && segment_key_split(kv_key(v), &environment, &name))
-        jsonw_put_string(w, "audience", segment_audience(kv_value(v), project_name_of(name), &arena));
+        jsonw_put_string(w, "audience",
+                         segment_audience(kv_value(v), project_name_of(name), &arena));
     else if (!v->tombstone)
         jsonw_put_string(w, "audience", flagset_audience(kv_value(v), &arena));
     jsonw_name(w, "definition");
@@ -895,7 +897,8 @@ static const struct kv_version *flags_write(const struct answering *a, const str
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX && needed &&
            w->out->len < PAGE_BYTES) {
         last = v;
-        if (segment_is_key(kv_key(v)) != a->flag->segments || !is_listed(a, name_of(v)) || (usage && !flag_usage_passes_filter(usage, name_of(v), v)))
+        if (segment_is_key(kv_key(v)) != a->flag->segments || !is_listed(a, name_of(v)) ||
+            (usage && !flag_usage_passes_filter(usage, name_of(v), v)))
             continue;
         needed--;
         jsonw_object(w);
@@ -924,7 +927,8 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         jsonw_put_text(w, "next", name_of(last));
     rest_mark_list_if_acl_filtered(w, a->call);
     bool merged = !a->flag->own && !a->flag->after.len &&
-                  (!a->flag->prefix.len || a->flag->narrowed || a->flag->segments) && !a->flag->revision;
+                  (!a->flag->prefix.len || a->flag->narrowed || a->flag->segments) &&
+                  !a->flag->revision;
     enum err e = ERR_OK;
     if (a->flag->rules && !a->call->filter) {
         e = rules_write(a, w);
@@ -960,7 +964,8 @@ void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
     else if (reply->range.n)
         item(&a, reply->range.items[0], 200, out);
     else
-        http_build_error(a.flag->segments ? ERR_SEGMENT_NOT_FOUND : ERR_FLAG_NOT_FOUND, NULL, arena, out);
+        http_build_error(a.flag->segments ? ERR_SEGMENT_NOT_FOUND : ERR_FLAG_NOT_FOUND, NULL, arena,
+                         out);
 }
 
 /* ---- OFREP's stream: what came asks to evaluate anew (OpenFeature protocol, ADR 0008) ---- */

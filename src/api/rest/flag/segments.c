@@ -50,7 +50,9 @@ bool flag_plan_trial(struct rest_call *call, const struct kv *kv, struct span na
     struct trial t = { .ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX) };
     struct fval all = { .type = FVAL_NULL };
     char why[FLAG_WHY_MAX];
-    const struct fval *needs = fval_read(definition, arena, &all, why) == ERR_OK ? fval_find(&all, SPAN("prerequisites")) : NULL;
+    const struct fval *needs = fval_read(definition, arena, &all, why) == ERR_OK
+                                   ? fval_find(&all, SPAN("prerequisites"))
+                                   : NULL;
     segment_scope_open(&t.scope, kv, call->chain[0], arena);
     read_flag(&t, name);
     for (uint32_t i = 0; needs && needs->type == FVAL_LIST && i < needs->n && !t.over; i++) {

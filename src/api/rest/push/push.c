@@ -665,7 +665,8 @@ bool rest_encode_rollout_update(const struct delivery_scope *s,
     jsonw_array(&x.w);
     for (size_t i = 0; i < step->n; i++) {
         const struct kv_version *now = step->changes[i]->now;
-        if (s->kind == DELIVERY_FLAGS && (span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)) || segment_is_key(kv_key(now))))
+        if (s->kind == DELIVERY_FLAGS &&
+            (span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)) || segment_is_key(kv_key(now))))
             x.any = flag_change(&x.w, step->after.kv, s, now, arena) || x.any;
         else
             step_key(&x, kv_key(now));

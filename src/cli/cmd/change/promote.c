@@ -56,7 +56,9 @@ static void print_differences(const struct options *o, const json_t *answer)
     fflush(stdout);
     cli_error(EXIT_DONE, "differences: %lld%s%s", n,
               n > (long long)json_array_size(items) ? ", not all of them shown" : "",
-              n ? ". To promote, add names of configs, --flag NAME, --segment NAME, or --all for all configs" : "");
+              n ? ". To promote, add names of configs, --flag NAME, --segment NAME, or --all for "
+                  "all configs"
+                : "");
 }
 
 static void print_notes(const json_t *preview, const char *field, const char *start)
@@ -92,7 +94,8 @@ static int preview(const struct options *o, bool lists, struct buf *path, const 
 
 static int run_promote(const struct options *o, struct arena *arena)
 {
-    bool lists = !o->n_args && !option_given(o, "flag") && !option_given(o, "segment") && !option_flag(o, "all");
+    bool lists = !o->n_args && !option_given(o, "flag") && !option_given(o, "segment") &&
+                 !option_flag(o, "all");
     const char *plan = NULL;
     struct buf path, dry;
     if (!option_text(o, "from") || !option_text(o, "to"))
@@ -123,7 +126,8 @@ static int run_promote(const struct options *o, struct arena *arena)
 static const struct cli_option options[] = {
     { "from", OPTION_TEXT, "ENVIRONMENT", .text = "the environment to copy from" },
     { "to", OPTION_TEXT, "ENVIRONMENT", .text = "the environment to change" },
-    { "flag", OPTION_LIST, "NAME", .text = "promote this flag, with the segments that the target lacks", .names = NAMES_FLAG },
+    { "flag", OPTION_LIST, "NAME",
+      .text = "promote this flag, with the segments that the target lacks", .names = NAMES_FLAG },
     { "segment", OPTION_LIST, "NAME", .text = "promote this segment", .names = NAMES_FLAG },
     { "all", OPTION_FLAG, .text = "promote all configs, of the project if one is selected" },
     { "prune", OPTION_FLAG, .text = "also delete what --from lacks" },
@@ -131,9 +135,9 @@ static const struct cli_option options[] = {
 
 static const struct cli_verb promote_verbs[] = {
     { "[KEY|PREFIX/...]", VERB_WRITES, run_promote, .names = { NAMES_CONFIG, .arg = 0 },
-      .options = { options, options + 1, options + 2, options + 3, options + 4, options + 5, &opt_draft,
-                   &opt_rollout, &opt_wait, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
-                   &opt_now },
+      .options = { options, options + 1, options + 2, options + 3, options + 4, options + 5,
+                   &opt_draft, &opt_rollout, &opt_wait, &opt_change_log, &opt_dry_run, &opt_confirm,
+                   &opt_force, &opt_now },
       .risk = "This changes the target environment.", .confirms = true, .patient = true },
     { 0 },
 };

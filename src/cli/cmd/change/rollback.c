@@ -105,10 +105,11 @@ static void warn_of_deletions(const struct options *o, const json_t *result)
     {
         if (strcmp(jsonr_get_string(item, "change"), "removed") != 0)
             continue;
-        cli_error(
-            EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
-            jsonr_get_string(item, "kind"), terminal_escape_single_line(jsonr_get_string(item, "key")),
-            is_revision ? "revision " : "", target[0] == 'v' || is_revision ? target : "that time");
+        cli_error(EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
+                  jsonr_get_string(item, "kind"),
+                  terminal_escape_single_line(jsonr_get_string(item, "key")),
+                  is_revision ? "revision " : "",
+                  target[0] == 'v' || is_revision ? target : "that time");
         if (is_revision && o->n_args == 2)
             cli_error(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
                       target);
@@ -120,7 +121,8 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
     json_t *result;
     if (cli_change_way(o))
         return cli_submit_change(o, path, body);
-    bool by_name = !option_flag_if_declared(o, "prefix") && !option_flag_if_declared(o, "everything");
+    bool by_name =
+        !option_flag_if_declared(o, "prefix") && !option_flag_if_declared(o, "everything");
     int status = cli_send_bulk_write(o, path, body, !by_name, &result);
     int64_t changed = jsonr_get_integer(result, "changed");
     if (status == EXIT_DONE && by_name)
@@ -142,7 +144,8 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
 
 static int check_selection(const struct options *o)
 {
-    if (!option_flag_if_declared(o, "everything") && !option_flag_if_declared(o, "prefix") && o->n_args < 2)
+    if (!option_flag_if_declared(o, "everything") && !option_flag_if_declared(o, "prefix") &&
+        o->n_args < 2)
         return cli_error(EXIT_USAGE, "rollback: which keys should be restored? Name them after "
                                      "the revision, or give --prefix or --everything");
     if (option_flag_if_declared(o, "everything") &&
@@ -184,8 +187,9 @@ static int run_rollback(const struct options *o, struct arena *arena)
 void rollback_add_default_target(struct options *o, struct arena *arena)
 {
     int at = o->verb->run == cli_run_flag_rollback_command;
-    if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 || option_flag_if_declared(o, "prefix") ||
-        option_flag_if_declared(o, "everything") || target_field(o->args[at], arena))
+    if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 ||
+        option_flag_if_declared(o, "prefix") || option_flag_if_declared(o, "everything") ||
+        target_field(o->args[at], arena))
         return;
     o->args[o->n_args++] = o->args[at];
     o->args[at] = "previous";
@@ -201,7 +205,8 @@ int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)
         return cli_error(
             EXIT_USAGE,
             "%s rollback: requires the version to return to and the %s's name, as in confman "
-            "%s rollback v3 NAME%s; confman %s history NAME lists the versions", kind, kind, kind, o->of == &flag_command ? ", or --prefix" : "", kind);
+            "%s rollback v3 NAME%s; confman %s history NAME lists the versions",
+            kind, kind, kind, o->of == &flag_command ? ", or --prefix" : "", kind);
     return run_rollback(&without_verb, arena);
 }
 

@@ -555,7 +555,9 @@ static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "
                                                                 "this revision" };
-static const struct cli_option opt_definition = { "definition", OPTION_TEXT, "JSON", .text = "try this definition instead of the published one" };
+static const struct cli_option opt_definition = {
+    "definition", OPTION_TEXT, "JSON", .text = "try this definition instead of the published one"
+};
 static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               "flagd|launchdarkly|unleash|growthbook|goff",
                                               .text = "the system that wrote the file (default: "
@@ -601,7 +603,8 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment } },
     { "explain NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:explain?environment", .prepare = write_context,
-      .text = "evaluate a flag, and show each step", .options = { &opt_environment, &opt_definition } },
+      .text = "evaluate a flag, and show each step",
+      .options = { &opt_environment, &opt_definition } },
     { "enable NAME", VERB_WRITES, run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
       .options = { WRITE_OPTIONS, &opt_own } },

@@ -125,7 +125,8 @@ static int run_change(const struct options *o, struct arena *arena)
 }
 
 static const struct cli_option
-    opt_users = { "users", OPTION_LIST, "ID,...", .text = "these users are in it; replaces the list" },
+    opt_users = { "users", OPTION_LIST, "ID,...",
+                  .text = "these users are in it; replaces the list" },
     opt_rule = { "rule", OPTION_LIST, "RULE",
                  .text = "users who match are in it as well, such as 'plan = pro'; repeat it for "
                          "alternatives; replaces all rules" },
@@ -133,7 +134,8 @@ static const struct cli_option
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" },
     opt_description = { "description", OPTION_TEXT, "TEXT", .text = "say what it is for" },
     opt_delete_force = { "force", OPTION_FLAG, .text = "remove it even if flags then fail" },
-    opt_at = { "revision", OPTION_NUMBER, "N", .text = "list the versions at or before this revision" };
+    opt_at = { "revision", OPTION_NUMBER, "N",
+               .text = "list the versions at or before this revision" };
 
 #define WRITE_OPTIONS &opt_environment, &opt_change_log, &opt_dry_run, &opt_now, &opt_draft
 
@@ -144,18 +146,21 @@ static const struct cli_verb segment_verbs[] = {
       .path = "/v1/segments/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own } },
     { "set NAME", VERB_WRITES, run_change, .names = { NAMES_FLAG, .arg = 1 },
-      .text = "create a segment, or change who is in it. Each option replaces only the part that it "
-              "names",
+      .text =
+          "create a segment, or change who is in it. Each option replaces only the part that it "
+          "names",
       .options = { &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_description,
                    WRITE_OPTIONS } },
     { "delete NAME", VERB_WRITES, run_change, .names = { NAMES_FLAG, .arg = 1 },
-      .text = "delete a segment that no flag uses", .options = { WRITE_OPTIONS, &opt_delete_force } },
+      .text = "delete a segment that no flag uses",
+      .options = { WRITE_OPTIONS, &opt_delete_force } },
     { "history NAME", VERB_READS, cli_run_flag_history_command, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first", .options = { &opt_environment, &opt_at } },
     { "rollback REVISION|TIME|vVERSION [NAME...]", VERB_WRITES, cli_run_flag_rollback_command,
       .names = { NAMES_FLAG, .arg = 2 },
-      .text = "restore earlier definitions; v3 means version 3, 1h one hour ago, and NAME alone the "
-              "previous version",
+      .text =
+          "restore earlier definitions; v3 means version 3, 1h one hour ago, and NAME alone the "
+          "previous version",
       .options = { WRITE_OPTIONS, &opt_confirm, &opt_delete_force } },
     { 0 },
 };
@@ -164,8 +169,9 @@ const struct cli_command segment_command = {
     .name = "segment",
     .group = GROUP_FEATURES,
     .summary = "name groups of users for flags",
-    .text = "manage the segments of an environment. A segment is a group of users, which a flag uses "
-            "with --rule 'segment NAME'. It is inherited, reviewed and promoted like a flag",
+    .text =
+        "manage the segments of an environment. A segment is a group of users, which a flag uses "
+        "with --rule 'segment NAME'. It is inherited, reviewed and promoted like a flag",
     .example = "confman segment set testers --users ann,bob --rule 'plan = beta' -e dev",
     .verbs = segment_verbs,
 };

@@ -335,9 +335,10 @@ static void read_item(struct change_parser *r)
     if (!r->x->deletes && !span_is(op, "set"))
         add_field_error(r, "op", "must be set or delete");
     if (!k) {
-        add_field_error(r, "kind",
-                        "must be config, flag, segment, flagset, environment, schema or "
-                        "secret_reference; in a transaction also register, deregister or maintenance");
+        add_field_error(
+            r, "kind",
+            "must be config, flag, segment, flagset, environment, schema or "
+            "secret_reference; in a transaction also register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)

@@ -114,11 +114,11 @@ static void promote_segment(void *context, struct span name)
         return;
     if (to.version || from.shared) {
         note(s, &s->p->done.warnings,
-             arena_format_span(s->scratch, "segment %.*s %s in %.*s, so other users get its flags there; %s",
-                               SPAN_ARG(name), to.version ? "differs" : "is missing",
-                               SPAN_ARG(s->c->environment),
-                               from.shared || to.shared ? "a shared segment is not promoted"
-                                                        : "to copy it, promote it by name"));
+             arena_format_span(
+                 s->scratch, "segment %.*s %s in %.*s, so other users get its flags there; %s",
+                 SPAN_ARG(name), to.version ? "differs" : "is missing", SPAN_ARG(s->c->environment),
+                 from.shared || to.shared ? "a shared segment is not promoted"
+                                          : "to copy it, promote it by name"));
         return;
     }
     *change_set_add_item(s->c, s->arena) =

@@ -96,7 +96,8 @@ static enum err import_own(struct segment_import *s, const struct fval_member *m
     struct span key = segment_key(arena, s->c->environment, m->name), more = SPAN_NONE;
     struct fval all;
     char why[FLAG_WHY_MAX];
-    enum err e = config_authorize_read(s->c->world, old.version ? kv_key(old.version) : key, SPAN_NONE);
+    enum err e =
+        config_authorize_read(s->c->world, old.version ? kv_key(old.version) : key, SPAN_NONE);
     if (e != ERR_OK)
         return e;
     const struct fval_member *about =
@@ -177,8 +178,9 @@ static void protect_other_flags(struct segment_import *s)
         return;
     }
     if (m->over)
-        change_set_add_error(s->c, ERR_REFERENCE_LIMIT, SPAN("/$evaluators"),
-                             "too many flags use the changed segments to check them: use force=true");
+        change_set_add_error(
+            s->c, ERR_REFERENCE_LIMIT, SPAN("/$evaluators"),
+            "too many flags use the changed segments to check them: use force=true");
 }
 
 enum err import_plan_segments(struct change_set *c, const struct kv *kv, struct arena *arena)

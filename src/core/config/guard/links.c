@@ -518,7 +518,8 @@ size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, 
                                struct span place, struct span name, struct arena *arena,
                                bool (*visit)(void *context, struct span key), void *context)
 {
-    if (kind == LINK_FLAG && segment_strip_suffix(&name)) /* A "$ref" names both kinds of segment. */
+    if (kind == LINK_FLAG &&
+        segment_strip_suffix(&name)) /* A "$ref" names both kinds of segment. */
         kind = LINK_RULE;
     struct span full = link_name(kind, exactly, place, name, arena);
     struct tree_node *node = tree_find(&l->targets, &full);

@@ -308,7 +308,7 @@ static enum err check_put(struct raw_check *c, struct kv_put *p)
     char *why = arena_alloc(c->arena, FLAG_WHY_MAX);
     snprintf(why, FLAG_WHY_MAX, "%s", err_native_text(ERR_BODY_TOO_LARGE));
     c->detail = kind == LINK_RULE ? flagset_validate_shared_rules(p->value, c->arena)
-                : is_segment ? segment_validate(p->value, c->arena)
+                : is_segment      ? segment_validate(p->value, c->arena)
                 : flag_validate(name, p->value, c->arena, why) != ERR_OK ? why
                                                                          : NULL;
     return c->detail ? ERR_FLAG_INVALID : ERR_OK;

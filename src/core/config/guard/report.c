@@ -129,7 +129,10 @@ static void write_guards(struct jsonw *w, const char *field, const struct reache
 static void write_name(struct jsonw *w, const struct impact_value *v)
 {
     struct span name = v->name;
-    jsonw_put_string(w, "kind", v->kind != LINK_FLAG ? "config" : segment_strip_suffix(&name) ? "segment" : "flag");
+    jsonw_put_string(w, "kind",
+                     v->kind != LINK_FLAG          ? "config"
+                     : segment_strip_suffix(&name) ? "segment"
+                                                   : "flag");
     jsonw_put_text(w, "key", name);
 }
 

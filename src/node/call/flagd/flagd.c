@@ -134,7 +134,8 @@ static enum err get_document(struct call *call, struct span user, struct span *o
     for (size_t i = 0; has_restricted_flags && i < flagset_count(set); i++)
         if (!may_read_flag(n, user, set, i))
             return ERR_PERMISSION_DENIED;
-    for (size_t i = flagset_count_shared(set); has_restricted_flags && i < flagset_shared(set)->n; i++)
+    for (size_t i = flagset_count_shared(set); has_restricted_flags && i < flagset_shared(set)->n;
+         i++)
         if (!may_read_key(n, user, kv_key(flagset_segment_version(set, i))))
             return ERR_PERMISSION_DENIED;
     return flagd_document(call_flagd(call), set, out);
