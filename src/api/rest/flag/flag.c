@@ -107,7 +107,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return ERR_OK;
     else if (span_is(name, "unused_for") && what == FLAG_LIST && !a->flag->segments)
         return take_unused_for(a, value);
-    else if (span_is(name, "force") && what == FLAG_DELETE)
+    else if (span_is(name, "force") && (what == FLAG_PUT || what == FLAG_DELETE))
         a->call->consent.forced = span_is(value, "true");
     else if (span_is(name, "change_log") && (what == FLAG_PUT || what == FLAG_DELETE))
         a->flag->change_log = arena_copy(a->arena, value);
@@ -119,7 +119,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
             a->detail, ERR_BAD_REQUEST,
             "unknown query parameter; known are environment, own, stable and "
             "history to read, prefix, after, rules, usage and unused_for for lists, a numeric "
-            "revision for lists and history, change_log to write, and force to delete");
+            "revision for lists and history, and change_log and force to write");
     return ERR_OK;
 }
 

@@ -291,7 +291,7 @@ static void warn_of_missing_variant(const char *name, const json_t *definition, 
     buf_close(&list);
 }
 
-/* The server accepts a flag before its prerequisites and their variants. */
+/* The server accepts a flag before its prerequisite has the variant. */
 static void warn_of_prerequisite(const struct options *o, const char *name, const char *variant)
 {
     struct options quiet = *o;
@@ -305,7 +305,7 @@ static void warn_of_prerequisite(const struct options *o, const char *name, cons
     cli_mute_errors(hushed);
     if (status == EXIT_DONE)
         warn_of_missing_variant(name, json_object_get(flag, "definition"), variant);
-    else if (jsonr_get_integer(flag, "status") == 404)
+    else if (jsonr_get_integer(flag, "status") == 404 && option_flag(o, "force"))
         cli_error(EXIT_DONE,
                   "warning: the prerequisite %s is not met until environment %s has such a "
                   "flag; see confman flag list",
@@ -549,6 +549,8 @@ static int run_enable(const struct options *o, struct arena *arena)
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
                                                     .text = "change or delete a flag even if "
                                                             "other flags depend on it" };
+static const struct cli_option opt_set_force = { "force", OPTION_FLAG,
+                                                 .text = "allow a prerequisite that is missing" };
 static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
                                                    .text =
                                                        "all flags whose names begin with NAME" };
@@ -588,12 +590,12 @@ static const struct cli_verb flag_verbs[] = {
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own } },
     { "set NAME [JSON|FILE|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
-      .method = "PUT", .path = "/v1/flags/$1?environment&change_log", .prepare = read_definition,
+      .method = "PUT", .path = "/v1/flags/$1?environment&change_log&force", .prepare = read_definition,
       .would = "set flag $1",
       .text = "create a flag, or change who gets it. Each option replaces only the part that it "
               "names; a definition in JSON or YAML replaces the whole flag",
       .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_file,
-                   WRITE_OPTIONS } },
+                   WRITE_OPTIONS, &opt_set_force } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
       .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force } },
