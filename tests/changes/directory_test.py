@@ -859,7 +859,7 @@ class FlagReferences(DirectoryTest):
     def test_a_flag_that_is_already_broken_does_not_block_an_apply(self):
         definition = json.dumps(ruled("staff"), sort_keys=True)  # in the order of the file below
         write = ("flag", "set", "f", definition, "-e", "prod")
-        self.assertIn('needs the shared rule "staff"', self.refused(*write))
+        self.assertIn('needs the segment "staff"', self.refused(*write))
         self.node.rest.post("txn?environment=prod", [{"kind": "flagset", "value": rules("staff")}])
         self.cli(*write)
         self.node.rest.post("txn?environment=prod&force=true",

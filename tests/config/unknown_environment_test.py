@@ -152,7 +152,7 @@ class UnknownTargetTest(WriterCase):
         path = "flags/shop.f?environment=dev"
         flag = dict(FLAG, targeting={"if": [{"$ref": "staff"}, "on", "off"]})
         developer = self.shop.rest["developer"]
-        self.assertIn("shared rule", developer.expect((400, 422), "PUT", path, flag).text)
+        self.assertIn("segment", developer.expect((400, 422), "PUT", path, flag).text)
         developer.expect(404, "GET", path)
         self.root.post("txn?environment=dev",
                        [dict(kind="flagset", value={"$evaluators": dict(staff=True)})])

@@ -182,7 +182,7 @@ class FlagCommandsTest(ServerTest):
                             [{"kind": "flagset", "value": {"$evaluators": {}}}])
         for switch in {"kill": True}, {"enabled": False}, {"state": "DISABLED"}:
             typo, kept = (json.dumps(flag({"$ref": name}, **switch)) for name in ("typo", "gone"))
-            self.assertIn('needs the shared rule "typo"',
+            self.assertIn('needs the segment "typo"',
                           self.node.cli.expect(1, "flag", "set", "f", typo, "-e", "off").stderr)
             self.node.cli.must("flag", "set", "f", kept, "-e", "off")
             self.assertIn("DISABLED", self.node.cli.must("flag", "eval", "f", "-e", "off"))

@@ -30,8 +30,8 @@ class Case(ProjectTest):
 
     def cli(self, line: str, *words: str, who: str = "developer", status: int = 0,
             stdin: str = "") -> str:
-        done = self.node.cli.run(*line.split(), *words, "--project", self.name,
-                                 token=self.team.tokens[who], stdin=stdin)
+        done = self.node.cli.run(*line.split(), *words, token=self.team.tokens[who], stdin=stdin,
+                                 env=dict(CONFMAN_PROJECT=self.name))
         self.assertEqual(done.returncode, status, done)
         return done.stdout + done.stderr
 
@@ -170,8 +170,8 @@ class AccessTest(Case):
                      dict(definition=uses(testers)))
         self.cli("segment set testers --users bob -e dev", who="viewer", status=1)
         self.root.put("flags/shop.lent?environment=dev", uses(testers))
-        for path in ("flags", "segments"):
-            self.assertNotIn("ann", json.dumps(other.get(path + "?environment=dev")))
+        self.assertNotIn(testers, other.get("flags?environment=dev")["$evaluators"])
+        self.assertEqual(other.get("segments?environment=dev")["segments"], [])
         with FlagSubscriber(self.node, token=self.shop.tokens["dev"]) as sdk:
             sdk.update()
             self.assertIs(sdk.value("shop.lent", targetingKey="ann"), REMOTE)
