@@ -284,11 +284,11 @@ class FlagImportTest(ServerTest):
         rules = [{"variation": 1, "clauses": [{"op": "in", "values": ["u"], **clause}]}
                  for clause in ({"attribute": "targetingKey"},
                                 {"attribute": "/targetingKey", "contextKind": "user"})]
-        rules.append({"rollout": {"bucketBy": "targetingKey",
-                                  "variations": [{"variation": 1, "weight": 100000}]}})
+        rules.append({"clauses": [], "rollout": {
+            "bucketBy": "targetingKey", "variations": [{"variation": 1, "weight": 100000}]}})
         said = self.bring("launchdarkly", {"flags": {"f%d" % i: {
             "on": True, "variations": [False, True], "fallthrough": {"variation": 0},
-            "rules": [rule]} for i, rule in enumerate(rules)}}, 3)
+            "key": "f", "salt": "s", "rules": [rule]} for i, rule in enumerate(rules)}}, 3)
         said += self.bring("unleash", {"features": [{"name": "f", "enabled": True, "strategies": [
             {"name": "default", "constraints": [
                 {"contextName": "targetingKey", "operator": "IN", "values": ["u"]}]}]}]}, 1)
@@ -380,15 +380,14 @@ class FlagImportTest(ServerTest):
                  'a rule has "range"'),
                 ("unleash", {"features": [{"name": "f", "enabled": True, "strategies": [
                     {"name": "default", "hours": "9-17"}]}]}, 'a strategy has "hours"'),
-                ("unleash", {"features": [{"name": "f"}]}, "does not say whether it is enabled"),
+                ("unleash", {"features": [{"name": "f"}]}, 'it has no "enabled"'),
                 ("launchdarkly", {"flags": {"f": {
                     "key": "f", "on": True, "variations": [1], "offVariation": 0,
                     "fallthrough": {"variation": 0}, "holdout": {"key": "h"}}}},
                  'it has "holdout"'),
                 ("goff", {"f": {"variations": {"a": 1}, "defaultRule": {"variation": "a"},
                                 "window": "9-17"}}, 'it has "window"')):
-            self.assertIn("f is left out: " + named if "has" in named else named,
-                          self.bring(kind, file, 1))
+            self.assertIn("f is left out: " + named, self.bring(kind, file, 1))
 
     def test_growthbook_lists_and_edges(self):
         def feature(**rule):
@@ -454,7 +453,7 @@ class FlagImportTest(ServerTest):
                 begin += weight
             self.assertEqual(self.side("experiment", user), want, user)
             self.assertEqual(self.side("experiment", user, plan="free"), "none", user)
-            self.assertEqual(self.side("share", user), growthbook(1, "share", user) <= 0.25, user)
+            self.assertEqual(self.side("share", user), growthbook(1, "share", user) < 0.25, user)
         self.assertEqual(self.side("ruled", "u", age=61), 2)
         self.assertEqual(self.side("ruled", "u", plan="gold"), 2)
         self.assertEqual(self.side("ruled", "u", age=60), 1)

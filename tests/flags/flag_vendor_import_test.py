@@ -108,15 +108,13 @@ class UnleashTest(ImportTest):
             return feature(name, dependencies=[{"feature": "parent", "variants": variants}])
         said = self.bring("unleash", features=[
             child("one", "a"), child("two", "a", "b"), child("none", "x"),
-            feature("orphan", dependencies=[{"feature": "lost"}]),
             feature("parent", variants=[variant(name, 10) for name in "abc"])])
-        for name in "two", "none", "orphan":
+        for name in "two", "none":
             self.assertIn(f"warning: {name}: ", said)
         for user in USERS:
             at = murmur3("parent:" + user, 86028157) % 30
             self.assertEqual([self.value(x, targetingKey=user)
-                              for x in ("one", "two", "none", "orphan")],
-                             [at < 10, at < 20, False, False])
+                              for x in ("one", "two", "none")], [at < 10, at < 20, False])
 
     def test_patterns(self):
         for pattern, cases in (

@@ -1,6 +1,6 @@
-"""Imports random flags, and compares the results with those of LaunchDarkly's Python SDK and of
-Unleash's engine. It also runs Unleash's specification. `make conformance` calls it; SEED repeats
-a run. The packages come from PyPI and npm, and connect nowhere."""
+"""Imports random flags, and compares the results with those of LaunchDarkly's and GrowthBook's
+Python SDKs and of Unleash's engine. It also runs Unleash's specification. `make conformance` calls
+it; SEED repeats a run. The packages come from PyPI and npm, and connect nowhere."""
 import dataclasses
 import json
 import os
@@ -17,7 +17,7 @@ import flag_vendors
 HERE = os.path.dirname(os.path.realpath(__file__))
 VENV = os.path.join(ROOT, "build", "flag-vendors")
 PACKAGES = ["launchdarkly-server-sdk==9.21.1", "launchdarkly-openfeature-server==0.8.3",
-            "yggdrasil-engine==2.0.0"]
+            "yggdrasil-engine==2.0.0", "growthbook==4.1.3"]
 FLAGS, CONTEXTS = 120, 60
 KEYS = [f"k{i}" for i in range(12)]
 TEXTS = ["ann@example.com", "ANN@Example.org", "qa-17", "a.b", "x y", "Bob", "a-b]"]
@@ -94,7 +94,9 @@ def launchdarkly_file(rng):
                 "variations": ["a", "b", "c"], "offVariation": 0, "rules": several(rng, rule, 3),
                 "targets": [{"variation": 1, "values": rng.sample(KEYS, 2)}],
                 "contextTargets": rng.choice([[], ordered, ordered[::-1]]),
-                "fallthrough": launchdarkly_served(rng)}
+                "fallthrough": launchdarkly_served(rng), "migration": {"checkRatio": 2},
+                "prerequisites": [{"key": f"f{rng.randrange(10)}", "variation": rng.choice([1, 2])}
+                                  for _ in range(len(key) > 2 and rng.random() < 0.3)]}
     return {"flags": {f"f{i}": flag(f"f{i}") for i in range(FLAGS)}, "segments": segments}
 
 
@@ -161,6 +163,7 @@ def unleash_file(rng):
         stickiness = rng.choice(["default", "sessionId", "tenant"])
         return {"name": "flexibleRollout", "variants": unleash_variants(rng, stickiness, False),
                 "constraints": several(rng, lambda: unleash_constraint(rng), 2),
+                "segments": [rng.randrange(4)] if rng.random() < 0.15 else [],
                 "parameters": {"rollout": rng.choice(["100", "70", "35"]), "stickiness": stickiness,
                                "groupId": rng.choice("gh")}}
 
@@ -172,7 +175,9 @@ def unleash_file(rng):
         # Unleash's SDKs disagree about a parent that is on without a variant.
         return unleash_variants(rng, rng.choice(["default", "tenant"]), True,
                                 [3] if is_parent else [0, 2])
-    return {"version": 2, "features": [
+    segments = [{"id": i, "constraints": several(rng, lambda: unleash_constraint(rng), 2)}
+                for i in range(4)]
+    return {"version": 2, "segments": segments, "features": [
         {"name": f"f{i}", "enabled": rng.random() < 0.95, "strategies": several(rng, strategy, 3),
          "variants": variants(i < 12),
          "dependencies": several(rng, dependency, int(i > 10))} for i in range(FLAGS)]}
@@ -204,20 +209,95 @@ def unleash_answers(file, contexts):
                                                    if k != "payload" or v}
 
 
-def compare(node, form, file, answers):
-    c = flag_vendors.Counted(form, node)
-    place = c.bring(form, file)
+def unleash_export(rng, file):
+    """Returns the file as Unleash exports it, and the features that the export does not define."""
+    features = file["features"]
+    strategies = [dict(strategy, featureName=f["name"], sortOrder=i) for f in features
+                  for i, strategy in enumerate(f["strategies"])]
+    rng.shuffle(strategies)
+    undefined = {f["name"] for f in features if any(s["segments"] for s in f["strategies"])
+                 or (f["enabled"] and not f["strategies"])}
+    # The child of a feature that has a parent is off, whatever their strategies are.
+    parents = undefined - {f["name"] for f in features if f["dependencies"]}
+    undefined |= {f["name"] for f in features for parent in f["dependencies"]
+                  if parent["feature"] in parents}
+    return {"features": [{"name": f["name"], "archived": False} for f in features],
+            "featureStrategies": strategies,
+            "featureEnvironments": [{"featureName": f["name"], "enabled": f["enabled"],
+                                     "variants": f["variants"]} for f in features],
+            "segments": [{"id": s["id"], "name": "staff"} for s in file["segments"]],
+            "dependencies": [{"feature": f["name"], "dependencies": f["dependencies"]}
+                             for f in features if f["dependencies"]]}, undefined
+
+
+# ---- GrowthBook ----
+
+SCALARS = [0, 7.5, 18, "", "7.5", "pro", True, False, None]
+ORDERS = ["$lt", "$lte", "$gt", "$gte"]
+COMPARISONS = [("x", ["$eq", "$ne"], SCALARS), ("x", ORDERS, [0, 18, "7.5", "pro"]),
+               ("x", ["$exists"], [True, False]), ("x", ["$in", "$nin"], [[], [18, "pro"], [None]]),
+               ("id", ["$in", "$nin"], [KEYS[:6]]),
+               ("app.version", ["$veq", "$vne", "$vlt", "$vgte"], VERSIONS)]
+
+
+def growthbook_condition(rng, depth=2):
+    if depth and rng.random() < 0.4:
+        op = rng.choice(["$and", "$or", "$nor", "$not"])
+        return {op: growthbook_condition(rng, depth - 1) if op == "$not"
+                else several(rng, lambda: growthbook_condition(rng, depth - 1), 2)}
+    attribute, ops, values = rng.choice(COMPARISONS)
+    test = {rng.choice(ops): rng.choice(values)}
+    return {attribute: rng.choice([test, test, test, {"$not": test}, rng.choice(SCALARS), {}])}
+
+
+def growthbook_file(rng):
+    def rule():
+        share = {"hashVersion": rng.choice([1, 2]), "coverage": rng.choice([0, 0.25, 0.7, 1]),
+                 **rng.choice([{}, {"seed": rng.choice("gh")}, {"hashAttribute": "x"}])}
+        experiment = {"variations": ["a", "b", "c"], **share,
+                      "weights": rng.choice([[0.1, 0.2, 0.7], [0.33] * 3, [0.335] * 3, [1]]),
+                      "meta": [{"passthrough": rng.random() < 0.2} for _ in range(3)]}
+        return {**rng.choice([{"force": "d"}, {"force": "e", **share}, experiment]),
+                **({"condition": growthbook_condition(rng)} if rng.random() < 0.8 else {})}
+    return {"features": {f"f{i}": {"defaultValue": "none", "rules": several(rng, rule, 3)}
+                         for i in range(FLAGS)}}
+
+
+def growthbook_context(rng):
+    attributes = {"id": rng.choice(KEYS + [f"u{rng.randrange(9999)}"] * 12),
+                  "x": rng.choice(SCALARS + [["pro"], []]),
+                  "app": {"version": rng.choice(VERSIONS + [2, None])}}
+    return {k: v for k, v in attributes.items() if rng.random() < 0.8}
+
+
+def growthbook_answers(file, contexts):
+    from growthbook import GrowthBook
+    for given in contexts:
+        client = GrowthBook(attributes=given, features=file["features"])
+        for name in file["features"]:
+            yield name, flag_vendors.growthbook_context(given), client.eval_feature(name).value
+
+
+def compare(node, name, file, answers, undefined=frozenset()):
+    """The import must leave out the undefined flags, and no others."""
+    c = flag_vendors.Counted(name, node)
+    place = c.bring(name.removesuffix("-export"), file)
+    place[1].update({flag + ".variant": why for flag, why in place[1].items()})
+    if (left_out := {flag.split(".")[0] for flag in place[1]}) != undefined:
+        c.differs.append("wrongly imported or left out: %s" % (left_out ^ undefined))
     remote = 0
     with FlagSubscriber(node, place[0]) as sdk:
         sdk.update()
         for flag, context, want in answers:
             c.check(json.dumps(context), place, flag, context, want)
+            if flag in place[1]:
+                continue
             local = sdk.evaluate(flag, context)
             remote += local is REMOTE
             if local is not REMOTE and local.get("value") != want:
                 c.differs.append("%s: %s: an SDK gives %r, not %r" % (context, flag, local, want))
-    print("%s: an SDK asks the server for %d evaluations" % (form, remote))
-    return c.done() and not c.left_out
+    print("%s: an SDK asks the server for %d evaluations" % (name, remote))
+    return c.done()
 
 
 def use_packages():
@@ -242,10 +322,13 @@ def main():
             node, os.path.join(folder, "node_modules", "@unleash", "client-specification"))]
         for form, make, context, answers in (
                 ("launchdarkly", launchdarkly_file, launchdarkly_context, launchdarkly_answers),
+                ("growthbook", growthbook_file, growthbook_context, growthbook_answers),
                 ("unleash", unleash_file, unleash_context, unleash_answers)):
             file = make(rng)
             contexts = [context(rng) for _ in range(CONTEXTS)]
             results.append(compare(node, form, file, answers(file, contexts)))
+        export, undefined = unleash_export(rng, file)
+        results.append(compare(node, "unleash-export", export, answers(file, contexts), undefined))
     print("%d passed, %d failed" % (results.count(True), results.count(False)))
     sys.exit(0 if all(results) else 1)
 

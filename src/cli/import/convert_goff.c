@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
+#include "core/flag/flag.h"
 
 enum { SHARES = 1000 }; /* of a percent */
 
@@ -38,7 +39,8 @@ static json_t *split(struct convert *c, const json_t *flag, json_t *shares)
     const char **names = mem_alloc(&cli_heap, (count + 1) * sizeof(*names));
     double sum = 0;
     bool in_range = true;
-    convert_pin(c, "goff", c->name, "");
+    if (strchr(by, '.'))
+        convert_refuse(c, "only some versions of GO Feature Flag read its bucketingKey as a path");
     if (*by)
         json_array_append_new(entries, convert_var(by, "targetingKey"));
     json_object_foreach(shares, name, share)
@@ -61,12 +63,14 @@ static json_t *split(struct convert *c, const json_t *flag, json_t *shares)
         convert_refuse(c, "its percentages are less than 100 in floating point, so that it gives "
                           "random answers there; round them");
     mem_free(&cli_heap, names, (count + 1) * sizeof(*names));
-    return json_pack("{s:o}", "fractional", entries);
+    return convert_split(c, "goff", c->name, "", entries);
 }
 
 static json_t *served(struct convert *c, const json_t *flag, const json_t *rule)
 {
-    convert_only(c, rule, "a rule", "name query variation percentage progressiveRollout disable");
+    convert_check_fields(c, rule, "a rule",
+                         "name query variation:string percentage:object progressiveRollout "
+                         "disable:boolean");
     if (convert_has(rule, "progressiveRollout"))
         return convert_refuse(c, "a rollout is under way");
     if (convert_has(rule, "percentage"))
@@ -76,19 +80,121 @@ static json_t *served(struct convert *c, const json_t *flag, const json_t *rule)
     return json_incref(json_object_get(rule, "variation"));
 }
 
-/* JSONLogic as text or as it is. */
+/* ---- queries ----
+ * GO Feature Flag's library (diegoholiveira/jsonlogic) departs from JSONLogic in many places, so
+ * only "and", "or", "!" and comparisons of attributes and constants are converted. */
+
+/* Converts {"var": NAME}. `otherwise`, unless it is NULL, replaces a missing one, and is taken. */
+static json_t *attribute_of(struct convert *c, const json_t *v, json_t *otherwise)
+{
+    const char *name = jsonr_get_string(v, "var");
+    convert_check_attribute(c, strcmp(name, "targetingKey") == 0 ? "" : name);
+    if (strcmp(name, "anonymous") == 0) {
+        json_decref(otherwise);
+        otherwise = json_false();
+    }
+    name = strcmp(name, "key") == 0 ? "targetingKey" : name;
+    return otherwise ? json_pack("{s:[s, o]}", "var", name, otherwise)
+                     : json_pack("{s:s}", "var", name);
+}
+
+/* Compares the attribute a with the constant b. A missing attribute equals only null, but counts
+ * as 0 in "<" and ">". */
+static json_t *compare(struct convert *c, const char *op, const json_t *a, json_t *b)
+{
+    if (op[0] == '!')
+        return convert_not(compare(c, op[2] ? "===" : "==", a, b));
+    if (op[0] != '=' && op[1])
+        return json_pack("{s:[o, o]}", "or", compare(c, op[0] == '<' ? "<" : ">", a, b),
+                         compare(c, "==", a, b));
+    json_t *x = attribute_of(c, a, op[0] == '=' ? NULL : json_integer(0));
+    if (strcmp(op, "==") != 0 || json_is_null(b))
+        return json_pack("{s:[o, O]}", op[0] == '=' ? "===" : op, x, b);
+    json_t *equal = json_pack("{s:[o, O]}", op, x, b);
+    bool is_zero = json_is_false(b) || (json_is_number(b) && json_number_value(b) == 0);
+    return is_zero ? convert_unless_null(json_incref(x), equal) : equal;
+}
+
+static bool is_attribute(const json_t *v)
+{
+    return json_object_size(v) == 1 && *jsonr_get_string(v, "var");
+}
+
+/* Returns NULL unless the operation compares an attribute with a constant. */
+static json_t *comparison_of(struct convert *c, const char *op, json_t *a, json_t *b)
+{
+    static const char *const mirrored[][2] = {
+        { "==", "==" }, { "!=", "!=" }, { "===", "===" }, { "!==", "!==" },
+        { "<", ">" },   { ">", "<" },   { "<=", ">=" },   { ">=", "<=" },
+    };
+    bool left = is_attribute(a), in = strcmp(op, "in") == 0;
+    json_t *attribute = left ? a : b, *constant = left ? b : a;
+    if (!is_attribute(attribute) || json_is_object(constant))
+        return NULL;
+    if (in && left && json_is_array(b) && convert_are_scalars(b))
+        return convert_is_in(attribute_of(c, a, NULL), b);
+    if (in && !left && json_is_string(a))
+        return json_pack("{s:[O, o]}", "in", a, attribute_of(c, b, NULL));
+    for (size_t i = 0; i < sizeof(mirrored) / sizeof(mirrored[0]); i++)
+        if (strcmp(mirrored[i][0], op) == 0 && !json_is_array(constant))
+            return compare(c, mirrored[i][!left], attribute, constant);
+    return NULL;
+}
+
+static json_t *condition_of(struct convert *c, json_t *v)
+{
+    void *member = json_object_size(v) == 1 ? json_object_iter(v) : NULL;
+    const char *op = member ? json_object_iter_key(member) : "";
+    json_t *args = json_object_iter_value(member), *out = NULL, *one;
+    size_t i, n = json_array_size(args);
+    if (strcmp(op, "!") == 0 || strcmp(op, "!!") == 0) {
+        one = n == 1 ? json_array_get(args, 0) : args;
+        out = json_pack("{s:[o?]}", op,
+                        is_attribute(one) ? attribute_of(c, one, NULL) : condition_of(c, one));
+    } else if (n && (strcmp(op, "and") == 0 || strcmp(op, "or") == 0)) {
+        json_t *list = json_array();
+        json_array_foreach(args, i, one)
+        {
+            json_array_append_new(list, condition_of(c, one));
+        }
+        out = convert_any(op, list);
+    } else if (n == 2) {
+        out = comparison_of(c, op, json_array_get(args, 0), json_array_get(args, 1));
+    }
+    return out ? out : convert_refuse(c, "a query uses \"%s\" in a way that is not supported", op);
+}
+
+/* The query is JSONLogic, as text or as it is. It holds only if it gives true. */
 static json_t *query_of(struct convert *c, const json_t *rule)
 {
     char why[JSONR_WHY_MAX];
-    json_t *query = json_object_get(rule, "query"), *read;
-    if (!query || (json_is_string(query) && !json_string_length(query)))
-        return json_true();
-    if (json_is_object(query))
-        return json_incref(query);
-    if (json_is_string(query) &&
-        jsonr_read(span_text(json_string_value(query)), &read, why) == ERR_OK)
-        return read;
-    return convert_refuse(c, "the query of a rule is not JSONLogic");
+    json_t *given = json_object_get(rule, "query"), *query = NULL;
+    if (json_is_object(given))
+        query = json_incref(given);
+    else if (!*jsonr_get_string(rule, "query"))
+        return convert_refuse(c, "a rule has no query");
+    else if (jsonr_read(span_text(json_string_value(given)), &query, why) != ERR_OK)
+        return convert_refuse(c, "the query of a rule is not JSONLogic");
+    json_t *out =
+        is_attribute(query) ? compare(c, "===", query, json_true()) : condition_of(c, query);
+    json_decref(query);
+    return out;
+}
+
+/* ---- flags ---- */
+
+/* There, metadata has no effect. Here, some names would publish the flag or change its switch. */
+static void copy_metadata(struct convert *c, const json_t *flag, json_t *out)
+{
+    static const char *const reserved[] = { "public", FLAG_OFF_VARIANT, FLAG_SAVED_DEFAULT };
+    json_t *metadata = json_copy(json_object_get(flag, "metadata"));
+    for (size_t i = 0; i < sizeof(reserved) / sizeof(reserved[0]); i++)
+        if (json_object_del(metadata, reserved[i]) == 0)
+            convert_warn(c, "its metadata \"%s\" has another meaning here, and is not copied",
+                         reserved[i]);
+    if (json_object_size(metadata))
+        json_object_set(out, "metadata", metadata);
+    json_decref(metadata);
 }
 
 static void take_flag(struct convert *c, const char *name, const json_t *flag)
@@ -96,10 +202,10 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     json_t *chain = json_array(), *rule, *out = json_object();
     size_t i;
     c->name = name;
-    convert_only(
-        c, flag, "it",
-        "variations targeting defaultRule disable bucketingKey metadata trackEvents version "
-        "scheduledRollout experimentation");
+    convert_check_fields(c, flag, "it",
+                         "variations:object! defaultRule:object! targeting:list disable:boolean "
+                         "bucketingKey:string metadata:object trackEvents version scheduledRollout "
+                         "experimentation");
     if (convert_has(flag, "scheduledRollout") || convert_has(flag, "experimentation"))
         convert_refuse(c, "a schedule or experiment is under way");
     json_array_foreach(json_object_get(flag, "targeting"), i, rule)
@@ -110,12 +216,10 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
         json_array_append_new(chain, served(c, flag, rule));
     }
     json_array_append_new(chain, served(c, flag, json_object_get(flag, "defaultRule")));
-    json_object_set_new(out, "state",
-                        json_string(jsonr_get_bool(flag, "disable") ? "DISABLED" : "ENABLED"));
+    convert_switch(out, NULL, !jsonr_get_bool(flag, "disable"));
     json_object_set(out, "variants", json_object_get(flag, "variations"));
     json_object_set_new(out, "targeting", json_pack("{s:o}", "if", chain));
-    if (json_is_object(json_object_get(flag, "metadata")))
-        json_object_set(out, "metadata", json_object_get(flag, "metadata"));
+    copy_metadata(c, flag, out);
     convert_done(c, out);
 }
 

@@ -1,5 +1,6 @@
 /* GrowthBook: what its SDKs take ({"features": {name: {defaultValue, rules}}}). A value is called
- * by its number; the first is the default. */
+ * by its number; the first is the default. Comparisons and shares follow its JavaScript SDK 2.2
+ * and its Python SDK 4.1. */
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
 
@@ -32,175 +33,208 @@ static const char *first_of(const json_t *rule, const char *a, const char *b, co
     return *text ? text : c;
 }
 
-static void begin_split(struct convert *c, const json_t *rule, const char *seed, json_t *entries)
+/* "father.age" is a path, as it is here. */
+static json_t *value_of(struct convert *c, const char *attribute)
 {
-    const json_t *version = json_object_get(rule, "hashVersion");
-    const char *attribute = jsonr_get_string(rule, "hashAttribute");
-    json_int_t number = json_is_integer(version) ? json_integer_value(version) : 1;
-    bool second = number == 2;
-    if (number != 1 && number != 2)
-        convert_refuse(c, "a rule has an unsupported hashVersion");
-    convert_pin(c, second ? "growthbook2" : "growthbook1", seed, "");
-    if (*attribute && strcmp(attribute, "id") != 0)
-        json_array_append_new(entries, convert_var(attribute, "id"));
+    convert_check_attribute(c, attribute);
+    if (!*attribute || *attribute == '$')
+        convert_refuse(c, "the operator \"%s\" is not supported", attribute);
+    return strchr(attribute, '.') ? json_pack("{s:s}", "var", attribute)
+                                  : convert_var(attribute, "id");
 }
 
-static void add_share(json_t *entries, json_t *name, double weight)
+/* A split gives out GrowthBook's buckets whole, so that no sum is rounded. */
+struct split {
+    json_t *entries;
+    int buckets, given;
+};
+
+static struct split begin_split(struct convert *c, const json_t *rule)
 {
-    json_array_append_new(entries, json_pack("[o, f]", name, weight));
+    json_int_t version = jsonr_get_integer(rule, "hashVersion");
+    if (version < 0 || version > 2)
+        convert_refuse(c, "a rule has an unsupported hashVersion");
+    return (struct split){ json_array(), version == 2 ? 10000 : 1000, 0 };
+}
+
+/* Gives the remaining buckets below `end`, a share of one, to a variant or to null. Takes name. */
+static void add_share(struct split *s, json_t *name, double end)
+{
+    int last = end >= 1 ? s->buckets : end > 0 ? (int)(end * s->buckets) : 0;
+    while (last > 0 && (last - 1.0) / s->buckets >= end)
+        last--;
+    while (last < s->buckets && (double)last / s->buckets < end)
+        last++;
+    if (last > s->given)
+        json_array_append_new(s->entries, json_pack("[O, i]", name, last - s->given));
+    s->given = last > s->given ? last : s->given;
+    json_decref(name);
+}
+
+/* GrowthBook hashes only a string or a number, and neither "" nor 0. Others skip the rule. */
+static json_t *end_split(struct convert *c, struct split *s, const json_t *rule, const char *seed)
+{
+    const char *by = first_of(rule, "hashAttribute", NULL, "id");
+    json_t *x = strcmp(by, "id") == 0 ? NULL : convert_var(by, "id");
+    convert_check_attribute(c, by);
+    for (const char *at = seed; *at; at++)
+        if (*at & 0x80) /* GrowthBook hashes UTF-16 */
+            convert_refuse(c, "the seed of a percentage is not ASCII");
+    add_share(s, json_null(), 1);
+    if (x)
+        json_array_insert_new(s->entries, 0, x);
+    json_t *split =
+        convert_split(c, s->buckets == 1000 ? "growthbook1" : "growthbook2", seed, "", s->entries);
+    return !x ? split
+              : json_pack("{s:[{s:[O, {s:[{s:[O]}, [s, s]]}]}, o, n]}", "if", "and", x, "in",
+                          "type", x, "string", "number", split);
 }
 
 static json_t *forced(struct convert *c, struct values *v, const json_t *rule)
 {
-    json_t *name = name_of(v, json_object_get(rule, "force")), *entries = json_array();
-    const json_t *coverage = json_object_get(rule, "coverage");
-    if (!json_is_number(coverage))
-        return json_decref(entries), name;
-    if (json_number_value(coverage) <= 0)
-        return json_decref(entries), json_decref(name), json_null();
-    begin_split(c, rule, first_of(rule, "seed", NULL, c->name), entries);
-    /* There, who is at the edge is inside (n <= coverage); shares here end before it. */
-    double edge = json_number_value(coverage) + 1e-9;
-    add_share(entries, name, edge < 1 ? edge : 1);
-    if (edge < 1) /* else all but those who do not have the attribute */
-        add_share(entries, json_null(), 1 - edge);
-    return json_pack("{s:o}", "fractional", entries);
+    json_t *name = name_of(v, json_object_get(rule, "force"));
+    if (!convert_has(rule, "coverage"))
+        return name;
+    struct split s = begin_split(c, rule);
+    add_share(&s, name, json_number_value(json_object_get(rule, "coverage")));
+    return end_split(c, &s, rule, first_of(rule, "seed", NULL, c->name));
 }
 
 /* As many as there are variations, and one in all; else they are not looked at. */
-static bool good_weights(const json_t *weights, size_t n)
+static bool good_weights(struct convert *c, const json_t *weights, size_t n)
 {
     double sum = 0;
-    for (size_t i = 0; i < json_array_size(weights); i++)
-        sum += json_number_value(json_array_get(weights, i));
-    return json_array_size(weights) == n && sum > 0.99 && sum < 1.01;
+    for (size_t i = 0; i < json_array_size(weights); i++) {
+        const json_t *weight = json_array_get(weights, i);
+        if (!json_is_number(weight) || json_number_value(weight) < 0)
+            convert_refuse(c, "a weight is negative or no number");
+        sum += json_number_value(weight);
+    }
+    return json_array_size(weights) == n && sum >= 0.99 && sum <= 1.01;
 }
 
+/* The users of a "passthrough" variation, as holdouts have, go on to the next rule. */
 static json_t *experiment(struct convert *c, struct values *v, const json_t *rule)
 {
-    json_t *entries = json_array(), *value, *variations = json_object_get(rule, "variations");
+    json_t *value, *variations = json_object_get(rule, "variations");
     const json_t *weights = json_object_get(rule, "weights");
     size_t i, n = json_array_size(variations);
     double coverage =
         convert_has(rule, "coverage") ? json_number_value(json_object_get(rule, "coverage")) : 1;
     coverage = coverage < 0 ? 0 : coverage > 1 ? 1 : coverage;
     if (n < 2) /* there, it does not run */
-        return json_decref(entries), json_null();
-    begin_split(c, rule, first_of(rule, "seed", "key", c->name), entries);
+        return json_null();
+    struct split s = begin_split(c, rule);
+    bool weighted = good_weights(c, weights, n);
+    double start = 0;
     json_array_foreach(variations, i, value)
     {
-        double weight = good_weights(weights, n) ? json_number_value(json_array_get(weights, i))
-                                                 : 1.0 / (double)n;
-        add_share(entries, name_of(v, value), weight * coverage);
-        if (coverage < 1)
-            add_share(entries, json_null(), weight - weight * coverage);
+        const json_t *meta = json_array_get(json_object_get(rule, "meta"), i);
+        double weight = weighted ? json_number_value(json_array_get(weights, i)) : 1.0 / (double)n;
+        double covered = coverage * weight; /* rounded by itself, as there */
+        if (meta)
+            convert_check_fields(c, meta, "a variation", "key name passthrough:boolean");
+        add_share(&s, json_null(), start);
+        add_share(&s, jsonr_get_bool(meta, "passthrough") ? json_null() : name_of(v, value),
+                  start + covered);
+        start += weight;
     }
-    return json_pack("{s:o}", "fractional", entries);
+    return end_split(c, &s, rule, first_of(rule, "seed", "key", c->name));
 }
 
 /* ---- conditions, as MongoDB's queries ---- */
 
 static json_t *condition_of(struct convert *c, json_t *condition);
-static json_t *attribute_is(struct convert *c, const char *attribute, json_t *value);
+static json_t *value_is(struct convert *c, json_t *x, json_t *value);
 
-/* "father.age" is a path, as it is here. */
-static json_t *value_of(const char *attribute)
+/* Only two numbers or two strings have an order, so a missing attribute has none. Takes test. */
+static json_t *if_ordered(struct convert *c, json_t *x, const json_t *value, json_t *test)
 {
-    return strchr(attribute, '.') ? json_pack("{s:s}", "var", attribute)
-                                  : convert_var(attribute, "id");
+    if (!json_is_string(value) && !json_is_number(value))
+        convert_refuse(c, "a condition orders by a value that is no number or string");
+    return json_pack("{s:[o, o]}", "and",
+                     convert_has_type(x, json_is_string(value) ? "string" : "number"), test);
 }
 
-/* Of an attribute that is a list one item is enough. */
-static json_t *is_in(const char *attribute, json_t *values, bool none)
+static json_t *operator_of(struct convert *c, const char *op, json_t *x, json_t *value)
 {
-    if (!json_is_array(values))
-        return json_false();
-    json_t *some = json_pack("{s:[{s:[o]}, {s:[{s:s}, O]}]}", "some", "merge", value_of(attribute),
-                             "in", "var", "", values);
-    return none ? json_pack("{s:[o]}", "!", some) : some;
-}
-
-static json_t *operator_of(struct convert *c, const char *op, const char *attribute, json_t *value)
-{
-    static const struct {
-        const char *theirs, *ours;
-        bool negate;
-    } ops[] = {
-        { "$eq", "===", false }, { "$ne", "===", true }, { "$lt", "<", false },
-        { "$lte", "<=", false }, { "$gt", ">", false },  { "$gte", ">=", false },
+    static const char *const opposites[][2] = { { "$ne", "$eq" },
+                                                { "$nin", "$in" },
+                                                { "$vne", "$veq" } };
+    static const char *const orders[][2] = {
+        { "$lt", "<" },  { "$lte", "<=" },  { "$gt", ">" },  { "$gte", ">=" },  { "$veq", "=" },
+        { "$vlt", "<" }, { "$vlte", "<=" }, { "$vgt", ">" }, { "$vgte", ">=" },
     };
-    static const char *const versions[][2] = { { "$veq", "=" }, { "$vne", "!=" },
-                                               { "$vlt", "<" }, { "$vlte", "<=" },
-                                               { "$vgt", ">" }, { "$vgte", ">=" } };
-    bool none = strcmp(op, "$nin") == 0;
-    if (none || strcmp(op, "$in") == 0)
-        return is_in(attribute, value, none);
+    for (size_t i = 0; i < sizeof(opposites) / sizeof(opposites[0]); i++)
+        if (strcmp(opposites[i][0], op) == 0)
+            return convert_not(operator_of(c, opposites[i][1], x, value));
+    for (size_t i = 0; i < sizeof(orders) / sizeof(orders[0]); i++)
+        if (strcmp(orders[i][0], op) == 0)
+            return if_ordered(c, x, value,
+                              op[1] == 'v' ? json_pack("{s:[s, O, s, O]}", "version", "growthbook",
+                                                       x, orders[i][1], value)
+                                           : json_pack("{s:[O, O]}", orders[i][1], x, value));
     if (strcmp(op, "$not") == 0)
-        return json_pack("{s:[o?]}", "!", attribute_is(c, attribute, value));
-    json_t *left = value_of(attribute);
-    if (strcmp(op, "$exists") == 0)
-        return json_pack("{s:[o, n]}", json_is_true(value) ? "!==" : "===", left);
-    for (size_t i = 0; i < sizeof(ops) / sizeof(ops[0]); i++) {
-        if (strcmp(ops[i].theirs, op) != 0)
-            continue;
-        json_t *is = json_pack("{s:[{s:[o, O]}, b]}", "try", ops[i].ours, left, value, 0);
-        return ops[i].negate ? json_pack("{s:[o]}", "!", is) : is;
-    }
-    for (size_t i = 0; i < sizeof(versions) / sizeof(versions[0]); i++)
-        if (strcmp(versions[i][0], op) == 0)
-            return json_pack("{s:[s, o, s, O]}", "version", "growthbook", left, versions[i][1],
-                             value);
-    json_decref(left);
-    return convert_refuse(c, "the operator \"%s\" is not supported", op);
+        return convert_not(value_is(c, x, value));
+    if (strcmp(op, "$eq") == 0 && !json_is_array(value) && !json_is_object(value))
+        return json_pack("{s:[O, O]}", "===", x, value);
+    if (strcmp(op, "$exists") == 0 && json_is_boolean(value))
+        return json_pack("{s:[O, n]}", json_is_true(value) ? "!==" : "===", x);
+    /* Of an attribute that is a list one item is enough. */
+    if (strcmp(op, "$in") == 0 && json_is_array(value) && convert_are_scalars(value))
+        return json_pack("{s:[{s:[O]}, {s:[{s:s}, O]}]}", "some", "merge", x, "in", "var", "",
+                         value);
+    return convert_refuse(c, "the operator \"%s\" is not supported, or not with this value", op);
 }
 
-static json_t *attribute_is(struct convert *c, const char *attribute, json_t *value)
+static json_t *value_is(struct convert *c, json_t *x, json_t *value)
 {
-    json_t *list, *one;
     const char *op;
-    if (json_is_array(value))
-        return convert_refuse(c, "a condition compares lists");
     if (!json_is_object(value))
-        return operator_of(c, "$eq", attribute, value);
-    list = json_array();
+        return operator_of(c, "$eq", x, value);
+    json_t *list = json_array(), *one;
     json_object_foreach(value, op, one)
     {
-        json_array_append_new(list, operator_of(c, op, attribute, one));
+        json_array_append_new(list, operator_of(c, op, x, one));
     }
-    return convert_any("and", list);
+    return convert_all(list);
 }
 
-static json_t *all_of(struct convert *c, json_t *conditions)
+/* An empty list holds, also for "$or". */
+static json_t *joined(struct convert *c, const char *operation, json_t *conditions)
 {
+    if (!json_is_array(conditions))
+        return convert_refuse(c, "\"$and\", \"$or\" and \"$nor\" need a list of conditions");
     json_t *list = json_array(), *one;
     size_t i;
     json_array_foreach(conditions, i, one)
     {
         json_array_append_new(list, condition_of(c, one));
     }
-    return list;
+    return json_array_size(list) ? convert_any(operation, list) : convert_all(list);
 }
 
 static json_t *condition_of(struct convert *c, json_t *condition)
 {
+    if (!json_is_object(condition))
+        return convert_refuse(c, "a condition is not a JSON object");
     json_t *list = json_array(), *value;
     const char *name;
     json_object_foreach(condition, name, value)
     {
-        json_t *one;
-        if (strcmp(name, "$or") == 0)
-            one = json_array_size(value) ? convert_any("or", all_of(c, value)) : json_true();
+        json_t *one, *x = NULL;
+        if (strcmp(name, "$or") == 0 || strcmp(name, "$and") == 0)
+            one = joined(c, name + 1, value);
         else if (strcmp(name, "$nor") == 0)
-            one = json_pack("{s:[{s:o}]}", "!", "or", all_of(c, value));
-        else if (strcmp(name, "$and") == 0)
-            one = json_array_size(value) ? convert_any("and", all_of(c, value)) : json_true();
+            one = convert_not(joined(c, "or", value));
         else if (strcmp(name, "$not") == 0)
-            one = json_pack("{s:[o]}", "!", condition_of(c, value));
+            one = convert_not(condition_of(c, value));
         else
-            one = attribute_is(c, name, value);
+            one = value_is(c, x = value_of(c, name), value);
         json_array_append_new(list, one);
+        json_decref(x);
     }
-    return json_array_size(list) ? convert_any("and", list) : (json_decref(list), json_true());
+    return convert_all(list);
 }
 
 /* ---- features ---- */
@@ -211,16 +245,21 @@ static void take_feature(struct convert *c, const char *name, const json_t *f)
     json_t *chain = json_array(), *rule, *first = json_object_get(f, "defaultValue");
     size_t i;
     c->name = name;
-    convert_only(c, f, "it", "defaultValue rules description project valueType id metadata");
-    json_t *first_name = first ? name_of(&v, first) : json_null();
+    convert_check_fields(c, f, "it",
+                         "defaultValue rules:list description project valueType id metadata");
+    json_t *first_name = convert_has(f, "defaultValue") ? name_of(&v, first) : json_null();
     json_array_foreach(json_object_get(f, "rules"), i, rule)
     {
         json_t *gives = NULL;
-        convert_only(c, rule, "a rule",
-                     "id force coverage hashAttribute hashVersion seed key condition variations "
-                     "weights name meta phase tracks description disableStickyBucketing "
-                     "bucketVersion");
-        if (convert_has(rule, "force"))
+        /* A rule with "tracks" is the result of a remote evaluation for one user. */
+        convert_check_fields(
+            c, rule, "a rule",
+            "force variations:list weights:list coverage:number condition meta:list "
+            "hashAttribute:string hashVersion:integer seed:string key:string "
+            "parentConditions:empty filters:empty fallbackAttribute:empty "
+            "minBucketVersion:empty tracks:empty id name phase description "
+            "metadata disableStickyBucketing bucketVersion");
+        if (json_object_get(rule, "force"))
             gives = forced(c, &v, rule);
         else if (convert_has(rule, "variations"))
             gives = experiment(c, &v, rule);
@@ -236,6 +275,7 @@ static void take_feature(struct convert *c, const char *name, const json_t *f)
     if (json_array_size(chain)) /* the first that gives anything */
         json_object_set_new(out, "targeting", json_pack("{s:O}", "??", chain));
     json_decref(chain);
+    convert_description(f, out);
     convert_done(c, out);
 }
 

@@ -150,11 +150,6 @@ static json_t *attribute_of(const char *kind, const json_t *names)
     return json_pack("{s:[o, {s:[o, b]}, n]}", "if", has_kind(kind), "===", value, 1);
 }
 
-static json_t *has_type(json_t *x, const char *type)
-{
-    return json_pack("{s:[{s:[O]}, s]}", "===", "type", x, type);
-}
-
 /* ---- percentages ---- */
 
 /* Returns the value that a rollout or a segment's rule hashes. *usable gets the test of whether it
@@ -169,15 +164,18 @@ static json_t *bucket_value(struct convert *c, const json_t *part, const char *k
     json_t *x = attribute_of(kind_of(part, kind_member), names);
     *usable = is_named(names, "key")
                   ? json_incref(x)
-                  : json_pack("{s:[o, {s:[o, {s:[{s:[O, i]}, i]}]}]}", "or", has_type(x, "string"),
-                              "and", has_type(x, "number"), "===", "%", x, 1, 0);
+                  : json_pack("{s:[o, {s:[o, {s:[{s:[O, i]}, i]}]}]}", "or",
+                              convert_has_type(x, "string"), "and", convert_has_type(x, "number"),
+                              "===", "%", x, 1, 0);
     json_decref(names);
     return x;
 }
 
 /* The hash "launchdarkly" omits an empty salt with its dot, but only a seed does so there. */
-static json_t *seed_of(const json_t *owner)
+static json_t *seed_of(struct convert *c, const json_t *owner)
 {
+    if (!*jsonr_get_string(owner, "key") || !convert_has(owner, "salt"))
+        convert_refuse(c, "it has a percentage, but no \"key\" or \"salt\" in the file");
     return json_sprintf("%s%s", jsonr_get_string(owner, "key"),
                         *jsonr_get_string(owner, "salt") ? "" : ".");
 }
@@ -187,13 +185,20 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     json_t *one, *usable, *shares = json_object_get(rollout, "variations");
     size_t i, n = json_array_size(shares), first = 0;
     json_int_t sum = 0;
-    convert_only(c, rollout, "a rollout", "variations bucketBy seed contextKind kind");
+    const char *kind = jsonr_get_string(rollout, "kind");
+    convert_check_fields(c, rollout, "a rollout",
+                         "variations:list! bucketBy:string seed:integer contextKind:string "
+                         "kind:string");
+    if (*kind && strcmp(kind, "rollout") != 0 && strcmp(kind, "experiment") != 0)
+        return convert_refuse(c, "a rollout of the kind \"%s\" is not supported", kind);
     if (n == 0)
         return convert_refuse(c, "a rollout has no variations");
     json_t *entries = json_pack("[o]", bucket_value(c, rollout, "contextKind", &usable));
     json_array_foreach(shares, i, one)
     {
         json_int_t weight = jsonr_get_integer(one, "weight");
+        convert_check_fields(c, one, "a share of a rollout",
+                             "variation! weight:integer! untracked");
         if (weight < 0)
             convert_refuse(c, "a rollout has a negative weight");
         if (i + 1 == n || weight < 0 || weight > SHARES - sum)
@@ -205,7 +210,7 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     }
     bool seeded = json_is_integer(json_object_get(rollout, "seed"));
     json_t *seed =
-        seeded ? json_sprintf("%lld", jsonr_get_integer(rollout, "seed")) : seed_of(flag);
+        seeded ? json_sprintf("%lld", jsonr_get_integer(rollout, "seed")) : seed_of(c, flag);
     json_t *hashed = convert_split(c, "launchdarkly", json_string_value(seed),
                                    seeded ? "" : jsonr_get_string(flag, "salt"), entries);
     json_decref(seed);
@@ -218,7 +223,7 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
 
 static json_t *served(struct convert *c, const json_t *flag, const json_t *v)
 {
-    if (convert_has(v, "rollout"))
+    if (convert_has(v, "rollout") && !convert_has(v, "variation"))
         return split(c, flag, json_object_get(v, "rollout"));
     return variant_of(c, json_object_get(v, "variation"));
 }
@@ -231,7 +236,7 @@ static json_t *segment_share(struct convert *c, const json_t *segment, const jso
         return json_false();
     weight = weight < SHARES ? weight : SHARES;
     json_t *usable, *x = bucket_value(c, rule, "rolloutContextKind", &usable);
-    json_t *seed = seed_of(segment);
+    json_t *seed = seed_of(c, segment);
     json_t *hashed = convert_named_split(
         "launchdarkly", json_string_value(seed), jsonr_get_string(segment, "salt"),
         json_pack("[o, [b, I], [b, I]]", x, 1, weight, 0, SHARES - weight));
@@ -263,9 +268,9 @@ static json_t *compare_part(struct convert *c, json_t *x, const char *how, json_
 static json_t *compare_number(struct convert *c, json_t *x, const char *how, json_t *value)
 {
     (void)c;
-    return json_is_number(value)
-               ? json_pack("{s:[o, {s:[O, O]}]}", "and", has_type(x, "number"), how, x, value)
-               : NULL;
+    return json_is_number(value) ? json_pack("{s:[o, {s:[O, O]}]}", "and",
+                                             convert_has_type(x, "number"), how, x, value)
+                                 : NULL;
 }
 
 static json_t *compare_version(struct convert *c, json_t *x, const char *how, json_t *value)
@@ -368,12 +373,10 @@ static json_t *segments(struct convert *c, const json_t *clause)
     json_array_foreach(json_object_get(clause, "values"), i, name)
     {
         const char *text = json_string_value(name);
-        if (text && !json_object_get(json_object_get(c->file, "segments"), text)) {
-            json_array_append_new(list, json_false());
-            continue;
-        }
-        if (!text || !json_object_get(c->shared, text))
-            convert_refuse(c, "the segment \"%s\" could not be converted", text ? text : "?");
+        if (!text || !json_object_get(json_object_get(c->file, "segments"), text))
+            convert_refuse(c, "the file does not define its segment %s", text ? text : "?");
+        else if (!json_object_get(c->shared, text))
+            convert_refuse(c, "the segment \"%s\" could not be converted", text);
         json_array_append_new(list, json_pack("{s:O}", "$ref", name));
     }
     return convert_either(list);
@@ -389,7 +392,9 @@ static json_t *negated_if(bool negate, json_t *test)
 static json_t *clause_of(struct convert *c, const json_t *clause)
 {
     bool negate = jsonr_get_bool(clause, "negate");
-    convert_only(c, clause, "a clause", "contextKind attribute op values negate");
+    convert_check_fields(c, clause, "a clause",
+                         "contextKind:string attribute:string op:string! values:list! "
+                         "negate:boolean");
     if (strcmp(jsonr_get_string(clause, "op"), "segmentMatch") == 0)
         return negated_if(negate, segments(c, clause));
     json_t *names = names_of(c, clause, "contextKind", jsonr_get_string(clause, "attribute"));
@@ -410,7 +415,7 @@ static json_t *clauses_of(struct convert *c, const json_t *rule)
     {
         json_array_append_new(list, clause_of(c, one));
     }
-    return json_array_size(list) ? convert_any("and", list) : (json_decref(list), json_true());
+    return convert_all(list);
 }
 
 static json_t *is_one_of(const char *kind, json_t *keys)
@@ -420,13 +425,15 @@ static json_t *is_one_of(const char *kind, json_t *keys)
 
 /* ---- segments ---- */
 
-static json_t *is_listed(const json_t *segment, const char *users, const char *others)
+static json_t *is_listed(struct convert *c, const json_t *segment, const char *users,
+                         const char *others)
 {
     json_t *list = json_array(), *one;
     size_t i;
     json_array_append_new(list, is_one_of("user", json_object_get(segment, users)));
     json_array_foreach(json_object_get(segment, others), i, one)
     {
+        convert_check_fields(c, one, "a list of contexts", "contextKind:string values:list!");
         json_array_append_new(
             list, is_one_of(kind_of(one, "contextKind"), json_object_get(one, "values")));
     }
@@ -438,23 +445,28 @@ static void convert_segment(struct convert *c, const char *name, const json_t *s
     json_t *list = json_array(), *rule;
     size_t i;
     c->name = name;
-    convert_only(c, s, "it",
-                 "key version salt included excluded includedContexts excludedContexts rules "
-                 "unbounded unboundedContextKind generation description");
+    convert_check_fields(c, s, "it",
+                         "key:string salt:string included:list excluded:list includedContexts:list "
+                         "excludedContexts:list rules:list unbounded:boolean deleted:empty "
+                         "unboundedContextKind version generation description");
     if (jsonr_get_bool(s, "unbounded"))
         convert_refuse(c, "it is a big segment, whose members are not in the file");
+    if (!convert_has(s, "included") && !convert_has(s, "includedContexts") &&
+        !convert_has(s, "rules"))
+        convert_refuse(c, "the file has neither members nor rules for this segment");
     json_array_foreach(json_object_get(s, "rules"), i, rule)
     {
-        convert_only(c, rule, "a rule",
-                     "id clauses weight bucketBy rolloutContextKind description");
+        convert_check_fields(c, rule, "a rule",
+                             "clauses:list! weight:integer bucketBy:string "
+                             "rolloutContextKind:string id description");
         json_t *test = clauses_of(c, rule);
         if (convert_has(rule, "weight"))
             test = json_pack("{s:[o, o]}", "and", test, segment_share(c, s, rule));
         json_array_append_new(list, test);
     }
-    json_t *made =
-        json_pack("{s:[o, {s:[{s:[o]}, o]}]}", "or", is_listed(s, "included", "includedContexts"),
-                  "and", "!", is_listed(s, "excluded", "excludedContexts"), convert_either(list));
+    json_t *made = json_pack("{s:[o, {s:[{s:[o]}, o]}]}", "or",
+                             is_listed(c, s, "included", "includedContexts"), "and", "!",
+                             is_listed(c, s, "excluded", "excludedContexts"), convert_either(list));
     if (!c->refused)
         json_object_set(c->shared, name, made);
     json_decref(made);
@@ -488,6 +500,26 @@ static void take_segment(struct convert *c, const char *name, json_t *seen, int 
 
 /* ---- flags ---- */
 
+/* Returns the length of the longest chain of prerequisites, or more than FLAG_CHAIN_MAX if it is
+ * too long or has a cycle. `lengths` remembers the results by name. */
+static json_int_t chain_length(const json_t *flags, const char *name, json_t *lengths, int depth)
+{
+    enum { TOO_LONG = FLAG_CHAIN_MAX + 1, DEPTH_MAX = 1000 };
+    json_t *known = json_object_get(lengths, name), *one;
+    json_int_t longest = 0;
+    size_t i;
+    if (known || depth > DEPTH_MAX)
+        return known ? json_integer_value(known) : TOO_LONG;
+    json_object_set_new(lengths, name, json_integer(TOO_LONG));
+    json_array_foreach(json_object_get(json_object_get(flags, name), "prerequisites"), i, one)
+    {
+        json_int_t n = 1 + chain_length(flags, jsonr_get_string(one, "key"), lengths, depth + 1);
+        longest = n > longest ? n : longest;
+    }
+    json_object_set_new(lengths, name, json_integer(longest));
+    return longest;
+}
+
 static void needs_of(struct convert *c, const json_t *flag, json_t *out)
 {
     json_t *list = json_array(), *one;
@@ -497,6 +529,9 @@ static void needs_of(struct convert *c, const json_t *flag, json_t *out)
         const char *key = jsonr_get_string(one, "key");
         const json_t *other = json_object_get(json_object_get(c->file, "flags"), key);
         const json_t *wanted = json_object_get(one, "variation");
+        convert_check_fields(c, one, "a prerequisite", "key:string! variation!");
+        if (!other)
+            convert_refuse(c, "it needs %s, which is not in the file", key);
         if (!jsonr_get_bool(other, "on") &&
             json_equal(json_object_get(other, "offVariation"), wanted))
             convert_refuse(
@@ -511,6 +546,7 @@ static void needs_of(struct convert *c, const json_t *flag, json_t *out)
 
 static void add_target(struct convert *c, const json_t *target, json_t *chain)
 {
+    convert_check_fields(c, target, "a target", "contextKind:string values:list variation!");
     json_t *test = is_one_of(kind_of(target, "contextKind"), json_object_get(target, "values"));
     if (!test)
         return;
@@ -545,7 +581,8 @@ static json_t *targeting_of(struct convert *c, const json_t *flag)
     add_targets(c, flag, chain);
     json_array_foreach(json_object_get(flag, "rules"), i, one)
     {
-        convert_only(c, one, "a rule", "id clauses variation rollout trackEvents description");
+        convert_check_fields(c, one, "a rule",
+                             "clauses:list! variation rollout id trackEvents description");
         json_array_append_new(chain, clauses_of(c, one));
         json_array_append_new(chain, served(c, flag, one));
     }
@@ -562,27 +599,32 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
     json_t *out = json_object(), *variants = json_object(), *value;
     size_t i;
     c->name = name;
-    convert_only(c, flag, "it",
-                 "key version salt sel on prerequisites targets contextTargets rules fallthrough "
-                 "offVariation variations clientSide clientSideAvailability trackEvents "
-                 "trackEventsFallthrough debugEventsUntilDate samplingRatio excludeFromSummaries "
-                 "description");
+    convert_check_fields(c, flag, "it",
+                         "key:string salt:string on:boolean! variations:list! offVariation:integer "
+                         "prerequisites:list targets:list contextTargets:list rules:list "
+                         "fallthrough:object deleted:empty version sel clientSide "
+                         "clientSideAvailability trackEvents trackEventsFallthrough "
+                         "debugEventsUntilDate samplingRatio excludeFromSummaries migration "
+                         "description");
+    if (convert_has(flag, "migration")) /* The ratio affects only LaunchDarkly's metrics. */
+        convert_check_fields(c, json_object_get(flag, "migration"), "its migration", "checkRatio");
+    if (convert_has(flag, "fallthrough"))
+        convert_check_fields(c, json_object_get(flag, "fallthrough"), "its fallthrough",
+                             "variation rollout");
     json_array_foreach(json_object_get(flag, "variations"), i, value)
     {
         char number[24];
         snprintf(number, sizeof(number), "%zu", i);
         json_object_set(variants, number, value);
     }
-    json_object_set_new(out, "state", json_string("ENABLED"));
+    json_t *off = json_object_get(flag, "offVariation");
+    off = json_is_integer(off) ? variant_of(c, off) : NULL;
     json_object_set_new(out, "variants", variants);
-    json_object_set_new(out, "defaultVariant",
-                        convert_has(flag, "offVariation")
-                            ? variant_of(c, json_object_get(flag, "offVariation"))
-                            : json_null());
+    json_object_set_new(out, "defaultVariant", json_null());
+    convert_switch(out, off, jsonr_get_bool(flag, "on"));
+    json_decref(off);
     needs_of(c, flag, out);
     json_object_set_new(out, "targeting", targeting_of(c, flag));
-    if (!jsonr_get_bool(flag, "on"))
-        json_object_set_new(out, "kill", json_true());
     convert_description(flag, out);
     convert_done(c, out);
 }
@@ -596,8 +638,14 @@ void convert_launchdarkly(struct convert *c)
         take_segment(c, name, seen, 0);
     }
     json_decref(seen);
-    json_object_foreach(json_object_get(c->file, "flags"), name, one)
+    json_t *flags = json_object_get(c->file, "flags"), *lengths = json_object();
+    json_object_foreach(flags, name, one)
     {
+        c->name = name;
+        if (chain_length(flags, name, lengths, 0) > FLAG_CHAIN_MAX)
+            convert_refuse(c, "its prerequisites have a cycle, or more than %d levels",
+                           FLAG_CHAIN_MAX);
         take_flag(c, name, one);
     }
+    json_decref(lengths);
 }

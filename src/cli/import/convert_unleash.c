@@ -1,6 +1,7 @@
 /* Unleash: what its client API and its export have ({"features": [...], "segments": [...]}). Each
  * feature becomes a boolean flag, which answers isEnabled. One with variants also gets the flag
  * NAME.variant, which answers getVariant, and has the first as its prerequisite. */
+#include <math.h>
 #include <stdlib.h>
 #include "cli/import/convert_int.h"
 #include "cli/output.h"
@@ -32,10 +33,16 @@ static json_t *or_random(json_t *identifiers)
     return json_pack("{s:[o]}", "cat", convert_any("or", identifiers));
 }
 
+/* Returns NaN unless the field is a number, or a string with a decimal one. */
 static double number_of(const json_t *object, const char *name)
 {
     const json_t *v = json_object_get(object, name);
-    return json_is_string(v) ? strtod(json_string_value(v), NULL) : json_number_value(v);
+    const char *text = jsonr_get_string(object, name);
+    char *end;
+    double number = strtod(text, &end);
+    if (json_is_number(v))
+        return json_number_value(v);
+    return end > text && !*end && !text[strspn(text, "-.0123456789")] ? number : (double)NAN;
 }
 
 static const char *group_of(const json_t *feature, const json_t *strategy)
@@ -44,7 +51,7 @@ static const char *group_of(const json_t *feature, const json_t *strategy)
     return *group ? group : jsonr_get_string(feature, "name");
 }
 
-/* Returns false if the strategy is no percentage rollout. */
+/* Returns false if the strategy is no percentage rollout. *percent is -1 if it has none. */
 static bool read_rollout(const json_t *strategy, int *percent, const char **stickiness)
 {
     static const char *const older[][2] = { { "gradualRolloutUserId", "userId" },
@@ -54,7 +61,7 @@ static bool read_rollout(const json_t *strategy, int *percent, const char **stic
     const json_t *p = json_object_get(strategy, "parameters");
     bool flexible = strcmp(name, "flexibleRollout") == 0;
     double given = number_of(p, flexible ? "rollout" : "percentage");
-    *percent = given >= 100 ? 100 : 0; /* also for a negative number and for NaN */
+    *percent = isnan(given) ? -1 : given >= 100 ? 100 : 0;
     if (given > 0 && given < 100)
         *percent = (int)given; /* users fall on whole ones */
     *stickiness = flexible ? jsonr_get_string(p, "stickiness") : NULL;
@@ -76,6 +83,8 @@ static bool may_be_random(const json_t *strategy)
 static json_t *rollout_of(struct convert *c, const char *group, int percent, const char *stickiness)
 {
     bool anybody = is_default(stickiness) || is_random(stickiness);
+    if (percent < 0)
+        return convert_refuse(c, "a rollout has no percentage in the file");
     if (percent % 100 == 0 && anybody)
         return json_boolean(percent);
     json_t *entries = json_array();
@@ -112,25 +121,19 @@ static json_t *strategy_itself(struct convert *c, const json_t *f, const json_t 
         return json_true();
     if (read_rollout(s, &percent, &stickiness))
         return rollout_of(c, group_of(f, s), percent, stickiness);
-    if (strcmp(name, "userWithId") == 0)
-        return json_pack("{s:[o, o]}", "in", unleash_attribute(c, "userId"),
-                         words_of(jsonr_get_string(p, "userIds")));
-    if (strcmp(name, "remoteAddress") != 0)
+    bool by_user = strcmp(name, "userWithId") == 0;
+    if (!by_user && strcmp(name, "remoteAddress") != 0)
         return convert_refuse(c, "the strategy \"%s\" is not supported", name);
-    json_t *ranges = words_of(jsonr_get_string(p, "IPs"));
-    json_t *out = unleash_in_ranges(c, "remoteAddress", ranges);
-    json_decref(ranges);
+    json_t *words = words_of(jsonr_get_string(p, by_user ? "userIds" : "IPs"));
+    json_t *out =
+        by_user ? unleash_is_in(c, "userId", words) : unleash_in_ranges(c, "remoteAddress", words);
+    json_decref(words);
     return out;
 }
 
-/* An SDK that gets this file treats what is missing from it as not satisfied. An export, however,
- * may omit what Unleash has. */
-static void report_missing(struct convert *c, const char *what, const char *name)
+static bool is_export(const struct convert *c)
 {
-    if (json_object_get(c->file, "featureStrategies"))
-        convert_refuse(c, "%s%s is not in the file", what, name);
-    else
-        convert_warn(c, "%s%s is not in the file, and is never satisfied", what, name);
+    return json_object_get(c->file, "featureStrategies") != NULL;
 }
 
 static void add_constraints(struct convert *c, const json_t *of, json_t *list)
@@ -143,16 +146,25 @@ static void add_constraints(struct convert *c, const json_t *of, json_t *list)
     }
 }
 
-static const json_t *segment_of(const struct convert *c, const json_t *id)
+static json_t *segment_key(const json_t *id)
 {
-    json_t *one;
-    size_t i;
-    json_array_foreach(json_object_get(c->file, "segments"), i, one)
-    {
-        if (json_equal(json_object_get(one, "id"), id))
-            return one;
-    }
-    return NULL;
+    return json_is_integer(id) ? json_sprintf("%lld", (long long)json_integer_value(id))
+                               : json_string(json_is_string(id) ? json_string_value(id) : "");
+}
+
+static void add_segment(struct convert *c, const json_t *id, json_t *list)
+{
+    json_t *key = segment_key(id);
+    const json_t *segment = json_object_get(c->segments, json_string_value(key));
+    const char *name = jsonr_get_string(segment, "name");
+    if (!convert_has(segment, "constraints"))
+        convert_refuse(c, "the file does not define its segment %s%s",
+                       *name ? name : json_string_value(key),
+                       is_export(c) ? "; download /api/client/features instead of an export" : "");
+    convert_check_fields(c, segment, "a segment",
+                         "id name description project createdAt createdBy constraints:list");
+    add_constraints(c, segment, list);
+    json_decref(key);
 }
 
 /* Returns the strategy's constraints and segments, joined with `test`, which it takes. */
@@ -160,24 +172,21 @@ static json_t *constrained(struct convert *c, const json_t *s, json_t *test)
 {
     json_t *list = json_array(), *id;
     size_t i;
-    convert_only(
-        c, s, "a strategy",
-        "name title disabled featureName sortOrder segments constraints parameters variants "
-        "id milestoneId projectId environment createdAt");
-    convert_only(c, json_object_get(s, "parameters"), "a strategy",
-                 "rollout stickiness groupId percentage userIds IPs");
+    convert_check_fields(c, s, "a strategy",
+                         "name:string! disabled:boolean segments:list constraints:list "
+                         "parameters:object variants:list sortOrder:number title featureName id "
+                         "milestoneId projectId environment createdAt");
+    if (convert_has(s, "parameters"))
+        convert_check_fields(c, json_object_get(s, "parameters"), "a strategy",
+                             "rollout percentage stickiness:string groupId:string userIds:string "
+                             "IPs:string hostNames:empty");
     add_constraints(c, s, list);
     json_array_foreach(json_object_get(s, "segments"), i, id)
     {
-        const json_t *segment = segment_of(c, id);
-        if (!segment) {
-            report_missing(c, "one of its segments", "");
-            json_array_append_new(list, json_false());
-        }
-        add_constraints(c, segment, list);
+        add_segment(c, id, list);
     }
     json_array_append_new(list, test);
-    return convert_any("and", list);
+    return convert_all(list);
 }
 
 /* ---- variants ---- */
@@ -207,7 +216,9 @@ static json_t *variant_of(struct convert *c, const json_t *v, json_t *variants)
 {
     const char *name = jsonr_get_string(v, "name");
     json_t *value = json_pack("{s:s, s:b, s:b}", "name", name, "enabled", 1, "feature_enabled", 1);
-    convert_only(c, v, "a variant", "name weight weightType stickiness payload overrides");
+    convert_check_fields(
+        c, v, "a variant",
+        "name:string! weight! weightType stickiness:string payload overrides:list");
     if (convert_has(v, "payload"))
         json_object_set(value, "payload", json_object_get(v, "payload"));
     return add_variant(variants, name, value);
@@ -219,7 +230,7 @@ static bool has_variants(const json_t *owner)
     size_t i;
     json_array_foreach(json_object_get(owner, "variants"), i, one)
     {
-        if (number_of(one, "weight") > 0)
+        if (number_of(one, "weight") != 0) /* choice_of refuses an invalid weight */
             return true;
     }
     return false;
@@ -231,11 +242,9 @@ static void add_overrides(struct convert *c, const json_t *v, json_t *name, json
     size_t i;
     json_array_foreach(json_object_get(v, "overrides"), i, one)
     {
-        json_t *values = json_object_get(one, "values");
-        json_array_append_new(
-            chain, json_pack("{s:[o, o]}", "in",
-                             unleash_attribute(c, jsonr_get_string(one, "contextName")),
-                             json_is_array(values) ? json_incref(values) : json_array()));
+        convert_check_fields(c, one, "an override", "contextName:string! values:list!");
+        json_array_append_new(chain, unleash_is_in(c, jsonr_get_string(one, "contextName"),
+                                                   json_object_get(one, "values")));
         json_array_append(chain, name);
     }
 }
@@ -344,42 +353,16 @@ static void take_variants(struct convert *c, const json_t *f)
     json_t *name = variant_flag_name(f), *variants = initial_variants();
     c->name = json_string_value(name);
     json_t *rule = variant_rule_of(c, f, variants);
-    convert_done(c, json_pack("{s:s, s:o, s:s, s:[{s:s, s:s}], s:o?}", "state", "ENABLED",
-                              "variants", variants, "defaultVariant", "off", "prerequisites",
-                              "flag", feature, "variant", "on", "targeting", rule));
+    json_t *out = json_pack("{s:o, s:[{s:s, s:s}], s:o?}", "variants", variants, "prerequisites",
+                            "flag", feature, "variant", "on", "targeting", rule);
+    json_t *off = json_string("off");
+    convert_switch(out, off, true);
+    convert_done(c, out);
+    json_decref(off);
     json_decref(name);
 }
 
 /* ---- dependencies ---- */
-
-/* Those of a list that are of this feature. */
-static json_t *those_of(const json_t *list, const char *member, const char *feature)
-{
-    json_t *out = json_array(), *one;
-    size_t i;
-    json_array_foreach(list, i, one)
-    {
-        if (strcmp(jsonr_get_string(one, member), feature) == 0)
-            json_array_append(out, one);
-    }
-    return out;
-}
-
-/* Exports have them beside the features: [{"feature": name, "dependencies": [...]}]. */
-static json_t *dependencies_of(const struct convert *c, const json_t *f)
-{
-    json_t *own = json_object_get(f, "dependencies"), *one;
-    json_t *beside =
-        those_of(json_object_get(c->file, "dependencies"), "feature", jsonr_get_string(f, "name"));
-    json_t *all = own ? json_copy(own) : json_array();
-    size_t i;
-    json_array_foreach(beside, i, one)
-    {
-        json_array_extend(all, json_object_get(one, "dependencies"));
-    }
-    json_decref(beside);
-    return all;
-}
 
 /* Returns the names in `variants` of those that the dependency accepts. */
 static json_t *accepted_variants(const json_t *dependency, json_t *variants)
@@ -414,7 +397,9 @@ static void depend_on_variants(struct convert *c, const json_t *dependency, cons
 {
     const char *name = jsonr_get_string(parent, "name");
     /* The parent's flag reports its own problems, and its splits must not pin this flag's hash. */
-    struct convert quiet = { .file = c->file, .refused = true, .bucketing = json_null() };
+    struct convert quiet = {
+        .file = c->file, .segments = c->segments, .refused = true, .bucketing = json_null()
+    };
     json_t *variants = initial_variants(), *rule = variant_rule_of(&quiet, parent, variants);
     json_t *accepted = accepted_variants(dependency, variants);
     size_t n = json_array_size(accepted);
@@ -446,22 +431,20 @@ static void add_dependency(struct convert *c, const json_t *features, const json
     const char *name = jsonr_get_string(dependency, "feature");
     const json_t *parent = json_object_get(features, name);
     bool off = json_is_false(json_object_get(dependency, "enabled"));
-    json_t *further = parent ? dependencies_of(c, parent) : NULL;
-    convert_only(c, dependency, "a dependency", "feature enabled variants");
-    if (parent && variant_flag_name_is_taken(features, parent))
+    convert_check_fields(c, dependency, "a dependency",
+                         "feature:string! enabled:boolean variants:list");
+    if (!parent)
+        convert_refuse(c, "it needs %s, which is not in the file", name);
+    else if (variant_flag_name_is_taken(features, parent))
         convert_refuse(c, "it needs %s, which is left out", name);
-    else if (!parent)
-        report_missing(c, "its dependency ", name);
-    else if (json_array_size(further))
+    if (json_array_size(json_object_get(parent, "dependencies"))) {
         convert_warn(c, "it depends on %s, which depends on others, so it is always off", name);
-    if (!parent || json_array_size(further))
         json_array_append_new(tests, json_false());
-    else if (!off && json_array_size(json_object_get(dependency, "variants")))
+    } else if (!off && json_array_size(json_object_get(dependency, "variants")))
         depend_on_variants(c, dependency, parent, needs, tests);
     else
         json_array_append_new(needs,
                               json_pack("{s:s, s:s}", "flag", name, "variant", off ? "off" : "on"));
-    json_decref(further);
 }
 
 /* ---- features ---- */
@@ -469,9 +452,9 @@ static void add_dependency(struct convert *c, const json_t *features, const json
 /* Returns the feature's prerequisites. What they cannot say begins the arguments of its "if". */
 static json_t *needs_of(struct convert *c, const json_t *features, const json_t *f, json_t *chain)
 {
-    json_t *needs = json_array(), *tests = json_array(), *all = dependencies_of(c, f), *one;
+    json_t *needs = json_array(), *tests = json_array(), *one;
     size_t i;
-    json_array_foreach(all, i, one)
+    json_array_foreach(json_object_get(f, "dependencies"), i, one)
     {
         add_dependency(c, features, one, needs, tests);
     }
@@ -481,34 +464,46 @@ static json_t *needs_of(struct convert *c, const json_t *features, const json_t 
         json_array_append_new(chain, json_string("off"));
     }
     json_decref(tests);
-    json_decref(all);
     return needs;
 }
 
-static void take_feature(struct convert *c, const json_t *features, const json_t *f)
+/* Ends the arguments of the feature's "if". An SDK takes a feature without strategies as on for
+ * everybody, but an export also has none if they belong to a release plan. */
+static void add_strategies(struct convert *c, const json_t *f, json_t *chain)
 {
-    json_t *chain = json_array(), *one, *strategies = json_object_get(f, "strategies");
+    json_t *one, *strategies = json_object_get(f, "strategies");
+    bool everybody = !json_array_size(strategies) && !is_export(c), any = everybody;
     size_t i;
-    c->name = jsonr_get_string(f, "name");
-    convert_only(c, f, "it",
-                 "name type description project enabled stale strategies variants dependencies "
-                 "impressionData createdAt createdBy lastSeenAt archivedAt environments favorite "
-                 "tags children naming");
-    if (!json_object_get(f, "enabled"))
-        convert_refuse(c, "the file does not say whether it is enabled");
-    json_t *needs = needs_of(c, features, f, chain);
     json_array_foreach(strategies, i, one)
     {
         if (jsonr_get_bool(one, "disabled"))
             continue;
+        any = true;
         json_array_append_new(chain, constrained(c, one, strategy_itself(c, f, one)));
         json_array_append_new(chain, json_string("on"));
     }
-    json_array_append_new(chain, json_string(json_array_size(strategies) == 0 ? "on" : "off"));
-    json_t *out = json_pack("{s:s, s:{s:b, s:b}, s:s, s:{s:o}}", "state", "ENABLED", "variants",
-                            "on", 1, "off", 0, "defaultVariant", "off", "targeting", "if", chain);
-    if (!jsonr_get_bool(f, "enabled"))
-        json_object_set_new(out, "kill", json_true());
+    json_array_append_new(chain, json_string(everybody ? "on" : "off"));
+    if (!any && jsonr_get_bool(f, "enabled"))
+        convert_refuse(c, "it is enabled, but the file has no active strategy for it; download "
+                          "/api/client/features instead of an export");
+    else if (!any)
+        convert_warn(c, "the file has no active strategy for it, so enabling it reaches nobody");
+}
+
+static void take_feature(struct convert *c, const json_t *features, const json_t *f)
+{
+    json_t *chain = json_array(), *off = json_string("off");
+    convert_check_fields(c, f, "it",
+                         "name:string! enabled:boolean! strategies:list! variants:list "
+                         "dependencies:list archived:empty archivedAt:empty type description "
+                         "project stale impressionData createdAt createdBy lastSeenAt environments "
+                         "favorite tags children naming");
+    json_t *needs = needs_of(c, features, f, chain);
+    add_strategies(c, f, chain);
+    json_t *out = json_pack("{s:{s:b, s:b}, s:{s:o}}", "variants", "on", 1, "off", 0, "targeting",
+                            "if", chain);
+    convert_switch(out, off, jsonr_get_bool(f, "enabled"));
+    json_decref(off);
     if (json_array_size(needs))
         json_object_set(out, "prerequisites", needs);
     json_decref(needs);
@@ -526,55 +521,40 @@ static void take_feature(struct convert *c, const json_t *features, const json_t
     json_decref(second);
 }
 
-/* ---- exports ---- */
-
-/* Newer exports have what belongs to a feature beside it, for the environment that was exported
- * (Unleash: exportResultSchema). */
-static json_t *whole_feature(const struct convert *c, const json_t *f)
-{
-    json_t *out = json_copy((json_t *)(uintptr_t)f);
-    const char *name = jsonr_get_string(f, "name");
-    json_t *where = those_of(json_object_get(c->file, "featureEnvironments"), "featureName", name);
-    if (json_array_size(where)) {
-        const json_t *e = json_array_get(where, 0);
-        json_object_set(out, "enabled", json_object_get(e, "enabled"));
-        if (json_array_size(json_object_get(e, "variants")))
-            json_object_set(out, "variants", json_object_get(e, "variants"));
-    }
-    json_decref(where);
-    json_object_set_new(
-        out, "strategies",
-        those_of(json_object_get(c->file, "featureStrategies"), "featureName", name));
-    return out;
-}
-
-static bool is_in_several_environments(const struct convert *c)
-{
-    json_t *where =
-        those_of(json_object_get(c->file, "featureEnvironments"), "featureName", c->name);
-    bool several = json_array_size(where) > 1;
-    json_decref(where);
-    return several;
-}
-
 void convert_unleash(struct convert *c)
 {
     json_t *all = json_array(), *by_name = json_object(), *one;
+    json_t *parts = is_export(c) ? unleash_export_parts(c->file) : NULL;
     size_t i;
-    bool apart = json_object_get(c->file, "featureStrategies") != NULL;
+    c->segments = json_object();
+    json_array_foreach(json_object_get(c->file, "segments"), i, one)
+    {
+        json_t *key = segment_key(json_object_get(one, "id"));
+        if (json_string_length(key))
+            json_object_set(c->segments, json_string_value(key), one);
+        json_decref(key);
+    }
     json_array_foreach(json_object_get(c->file, "features"), i, one)
     {
-        json_t *feature = apart ? whole_feature(c, one) : json_incref(one);
+        json_t *feature = parts ? unleash_export_join(parts, one) : json_incref(one);
         json_object_set(by_name, jsonr_get_string(feature, "name"), feature);
         json_array_append_new(all, feature);
     }
     json_array_foreach(all, i, one)
     {
         c->name = jsonr_get_string(one, "name");
-        if (apart && is_in_several_environments(c))
-            convert_refuse(c, "the file has several environments: export one");
+        if (parts)
+            unleash_export_check(c, parts, one);
         take_feature(c, by_name, one);
     }
+    if (parts) {
+        c->name = "the file";
+        convert_warn(c, "an export has no release plans, so a flag with one may lack strategies; "
+                        "/api/client/features is complete");
+        convert_print_warnings(c);
+    }
+    json_decref(c->segments);
+    json_decref(parts);
     json_decref(by_name);
     json_decref(all);
 }

@@ -13,6 +13,25 @@ json_t *unleash_attribute(struct convert *c, const char *name)
     return convert_var(name, "userId");
 }
 
+/* Some of Unleash's SDKs trim each value and drop the empty ones, and others do not. */
+static void check_values(struct convert *c, const json_t *values)
+{
+    for (size_t i = 0; i < json_array_size(values); i++) {
+        const char *text = json_string_value(json_array_get(values, i));
+        if (!text)
+            convert_refuse(c, "a list of values has one that is no string");
+        else if (!*text || strchr(" \t\r\n", *text) || strchr(" \t\r\n", text[strlen(text) - 1]))
+            convert_refuse(c, "Unleash's SDKs disagree on the value \"%s\"; trim or remove it",
+                           text);
+    }
+}
+
+json_t *unleash_is_in(struct convert *c, const char *attribute, json_t *values)
+{
+    check_values(c, values);
+    return convert_is_in(unleash_attribute(c, attribute), values);
+}
+
 /* Returns whether x is in a range such as 10.0.0.0/8, or NULL if the text is none. */
 static json_t *in_range(struct convert *c, json_t *x, const char *text)
 {
@@ -164,6 +183,10 @@ static json_t *compare_all(struct convert *c, const json_t *constraint, const ch
                             .ignore_case = jsonr_get_bool(constraint, "caseInsensitive") };
     json_t *values = operands_of(constraint, operators[op].compare == compare_text);
     json_t *list = json_array(), *value;
+    if (operators[op].compare == compare_text)
+        check_values(c, values);
+    else if (json_array_size(values) != 1)
+        convert_refuse(c, "a constraint with %s does not have one value", name);
     json_array_foreach(values, i, value)
     {
         char number[NUMBER_TEXT_MAX];
@@ -185,14 +208,18 @@ json_t *unleash_constraint(struct convert *c, const json_t *k)
     const char *name = jsonr_get_string(k, "contextName"), *op = jsonr_get_string(k, "operator");
     bool invert = jsonr_get_bool(k, "inverted") != (strcmp(op, "NOT_IN") == 0);
     json_t *values = json_object_get(k, "values"), *out;
-    convert_only(c, k, "a constraint",
-                 "contextName operator values value inverted caseInsensitive");
-    if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0)
-        out = json_pack("{s:[o, o]}", "in", unleash_attribute(c, name),
-                        json_is_array(values) ? json_incref(values) : json_array());
+    convert_check_fields(c, k, "a constraint",
+                         "contextName:string! operator:string! values:list value inverted:boolean "
+                         "caseInsensitive:boolean");
+    bool is_in = strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0;
+    bool needs_list = is_in || strcmp(op, "IN_CIDR") == 0;
+    if (!*name || !(convert_has(k, "values") || (!needs_list && convert_has(k, "value"))))
+        return convert_refuse(c, "a constraint has no field or no values in the file");
+    if (is_in)
+        out = unleash_is_in(c, name, values);
     else if (strcmp(op, "IN_CIDR") == 0)
         out = unleash_in_ranges(c, name, values);
     else
         out = compare_all(c, k, op);
-    return invert ? json_pack("{s:[o?]}", "!", out) : out;
+    return invert ? convert_not(out) : out;
 }

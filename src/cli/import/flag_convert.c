@@ -6,6 +6,7 @@
 #include "cli/import/import.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "core/flag/flag.h"
 
 json_t *convert_refuse(struct convert *c, const char *format, ...)
 {
@@ -13,11 +14,12 @@ json_t *convert_refuse(struct convert *c, const char *format, ...)
     if (c->refused)
         return NULL;
     c->refused = true;
-    fprintf(stderr, "confman: flag import: %s is left out: ", c->name);
     va_start(args, format);
-    vfprintf(stderr, format, args);
+    json_t *why = json_vsprintf(format, args);
     va_end(args);
-    fputc('\n', stderr);
+    fprintf(stderr, "confman: flag import: %s is left out: ", terminal_escape_single_line(c->name));
+    fprintf(stderr, "%s\n", terminal_escape_single_line(why ? json_string_value(why) : format));
+    json_decref(why);
     return NULL;
 }
 
@@ -44,15 +46,6 @@ void convert_print_warnings(struct convert *c)
     c->warnings = NULL;
 }
 
-static bool is_among(const char *names, const char *name)
-{
-    size_t n = strlen(name);
-    for (const char *at = names; n && (at = strstr(at, name)) != NULL; at += n)
-        if ((at == names || at[-1] == ' ') && (at[n] == ' ' || !at[n]))
-            return true;
-    return false;
-}
-
 static bool says_nothing(const json_t *v)
 {
     return json_is_null(v) || json_is_false(v) ||
@@ -61,14 +54,58 @@ static bool says_nothing(const json_t *v)
            (json_is_array(v) && !json_array_size(v)) || (json_is_object(v) && !json_object_size(v));
 }
 
-void convert_only(struct convert *c, const json_t *part, const char *what, const char *names)
+static bool is_of_type(const json_t *v, struct span type)
+{
+    return !type.len || (span_is(type, "string") && json_is_string(v)) ||
+           (span_is(type, "boolean") && json_is_boolean(v)) ||
+           (span_is(type, "number") && json_is_number(v)) ||
+           (span_is(type, "integer") && json_is_integer(v)) ||
+           (span_is(type, "list") && json_is_array(v)) ||
+           (span_is(type, "object") && json_is_object(v)) ||
+           (span_is(type, "empty") && says_nothing(v));
+}
+
+struct field {
+    struct span name, type;
+    bool required;
+};
+
+/* Reads the next field of the list that convert_check_fields takes. */
+static bool next_field(const char **fields, struct field *out)
+{
+    const char *at = *fields + strspn(*fields, " ");
+    out->name = span_of(at, strcspn(at, ":! "));
+    at += out->name.len + (at[out->name.len] == ':');
+    out->type = span_of(at, strcspn(at, "! "));
+    out->required = at[out->type.len] == '!';
+    *fields = at + out->type.len + out->required;
+    return out->name.len > 0;
+}
+
+void convert_check_fields(struct convert *c, const json_t *part, const char *what,
+                          const char *fields)
 {
     const char *name;
     json_t *value;
+    struct field f;
+    if (!json_is_object(part))
+        convert_refuse(c, "%s is not a JSON object", what);
     json_object_foreach((json_t *)(uintptr_t)part, name, value)
     {
-        if (!is_among(names, name) && !says_nothing(value))
+        bool known = false;
+        for (const char *at = fields; !known && next_field(&at, &f);)
+            known = span_is(f.name, name);
+        if (json_is_null(value) || (known && is_of_type(value, f.type)))
+            continue;
+        if (!known || span_is(f.type, "empty"))
             convert_refuse(c, "%s has \"%s\", which is not supported", what, name);
+        else
+            convert_refuse(c, "%s has \"%s\", which is no %.*s", what, name, SPAN_ARG(f.type));
+    }
+    while (next_field(&fields, &f)) {
+        value = json_object_getn(part, (const char *)f.name.data, f.name.len);
+        if (f.required && (!value || json_is_null(value)))
+            convert_refuse(c, "%s has no \"%.*s\" in the file", what, SPAN_ARG(f.name));
     }
 }
 
@@ -83,12 +120,6 @@ static bool try_pin(struct convert *c, const char *algorithm, const char *seed, 
     bool same = json_equal(c->bucketing, how);
     json_decref(how);
     return same;
-}
-
-void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)
-{
-    if (!try_pin(c, algorithm, seed, salt))
-        convert_refuse(c, "its splits use different hash methods, but a flag can have only one");
 }
 
 json_t *convert_named_split(const char *algorithm, const char *seed, const char *salt,
@@ -106,6 +137,19 @@ json_t *convert_split(struct convert *c, const char *algorithm, const char *seed
     return try_pin(c, algorithm, seed, salt)
                ? json_pack("{s:o}", "fractional", arguments)
                : convert_named_split(algorithm, seed, salt, arguments);
+}
+
+void convert_switch(json_t *definition, json_t *off_variant, bool on)
+{
+    /* Without an off variant, applications get their own default, as they did before. */
+    json_object_set_new(definition, "state",
+                        json_string(on || off_variant ? "ENABLED" : "DISABLED"));
+    if (!off_variant)
+        return;
+    json_object_set(definition, "defaultVariant", off_variant);
+    json_object_set_new(definition, "metadata", json_pack("{s:O}", FLAG_OFF_VARIANT, off_variant));
+    if (!on)
+        json_object_set_new(definition, "kill", json_true());
 }
 
 void convert_done(struct convert *c, json_t *definition)
@@ -163,6 +207,45 @@ json_t *convert_either(json_t *list)
         return convert_any("or", list);
     json_decref(list);
     return json_false();
+}
+
+json_t *convert_all(json_t *list)
+{
+    if (json_array_size(list))
+        return convert_any("and", list);
+    json_decref(list);
+    return json_true();
+}
+
+json_t *convert_not(json_t *test)
+{
+    return json_pack("{s:[o?]}", "!", test);
+}
+
+bool convert_are_scalars(const json_t *list)
+{
+    for (size_t i = 0; i < json_array_size(list); i++)
+        if (json_is_array(json_array_get(list, i)) || json_is_object(json_array_get(list, i)))
+            return false;
+    return true;
+}
+
+json_t *convert_has_type(json_t *x, const char *type)
+{
+    return json_pack("{s:[{s:[O]}, s]}", "===", "type", x, type);
+}
+
+json_t *convert_is_in(json_t *x, json_t *values)
+{
+    bool all_text = true, some_scalar = false;
+    for (size_t i = 0; i < json_array_size(values) && all_text; i++) {
+        const char *text = json_string_value(json_array_get(values, i));
+        all_text = text && *text; /* "cat" makes a missing attribute the empty string */
+        some_scalar |= all_text && (!text[strspn(text, "-.0123456789")] ||
+                                    strcmp(text, "true") == 0 || strcmp(text, "false") == 0);
+    }
+    return json_pack("{s:[o, O?]}", "in",
+                     all_text && some_scalar ? json_pack("{s:[o]}", "cat", x) : x, values);
 }
 
 json_t *convert_unless_null(json_t *x, json_t *test)
@@ -310,6 +393,34 @@ static void convert_flagd(struct convert *c)
         json_object_update(c->shared, (json_t *)(uintptr_t)rules);
 }
 
+/* Leaves out the converted flags that the server would refuse, which it names only 20 at a time. It
+ * does not validate the rule of a flag that is off, so each flag is checked as if it were on. */
+static void leave_out_invalid(struct convert *c)
+{
+    json_t *flag;
+    void *next;
+    json_object_foreach_safe(c->flags, next, c->name, flag)
+    {
+        char why[FLAG_WHY_MAX] = "it exceeds the size limit of a flag";
+        struct arena arena;
+        struct buf text;
+        json_t *on = json_copy(flag);
+        json_object_del(on, "kill");
+        json_object_del(on, "state");
+        arena_open(&arena, &cli_heap);
+        buf_open(&text, &cli_heap);
+        jsonr_write_lossless(on, &text);
+        if (flag_validate(span_text(c->name), buf_all(&text), &arena, why) != ERR_OK) {
+            convert_refuse(c, "%s", why);
+            convert_done(c, json_incref(flag));
+            json_object_del(c->flags, c->name);
+        }
+        buf_close(&text);
+        arena_close(&arena);
+        json_decref(on);
+    }
+}
+
 static const struct format {
     const char *name, *member; /* which a file of that kind has */
     void (*convert)(struct convert *c);
@@ -343,6 +454,11 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
                   f->member ? f->member : "{", f->name);
         return -1;
     }
+    if (convert_has(file, "encryptedFeatures")) {
+        cli_error(EXIT_USAGE, "flag import: the file's features are encrypted; download them "
+                              "through an SDK connection without encryption");
+        return -1;
+    }
     /* The other converters handle names, salts and operands as C strings. */
     const char *field = f->convert == convert_flagd ? NULL : find_zero_byte(file, "");
     if (field) {
@@ -355,6 +471,8 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
     c.shared = json_object();
     c.gone = json_object();
     f->convert(&c);
+    if (f->convert != convert_flagd)
+        leave_out_invalid(&c);
     leave_out_heirs(&c);
     json_decref(c.gone);
     if (f->member && !says_nothing(json_object_get(file, f->member)) && !json_object_size(flags) &&

@@ -46,7 +46,11 @@ func rule() map[string]any {
 		`{"==": [{"var": "plan"}, "gold"]}`, `{">=": [{"var": "age"}, 30]}`,
 		`{"in": [{"var": "plan"}, ["gold", "free"]]}`, `{"in": ["ann", {"var": "email"}]}`,
 		`{"and": [{"<": [{"var": "age"}, 50]}, {"!": [{"==": [{"var": "plan"}, "free"]}]}]}`,
-		`{"==": [{"var": "targetingKey"}, "user-7"]}`,
+		`{"==": [{"var": "targetingKey"}, "user-7"]}`, `{"in": ["7", {"var": "key"}]}`,
+		`{"==": [{"var": "level"}, 0]}`, `{"!=": [false, {"var": "level"}]}`, `{"var": "level"}`,
+		`{"<=": [{"var": "level"}, 0]}`, `{">": ["2", {"var": "level"}]}`, `{"!": {"var": "level"}}`,
+		`{"in": [{"var": "level"}, ["1", "2"]]}`, `{"==": [{"var": "anonymous"}, false]}`,
+		`{"or": [{"!==": [{"var": "level"}, 1]}, {"==": [{"var": "plan"}, null]}]}`,
 		`plan eq "gold"`, `age ge 30 and not (plan in ["free", "trial"])`, `email ew "@example.com"`,
 		`plan pr or age lt 20`, `email co "bob"`, `email sw "ann" and age gt 10.5`, `plan ne "gold"`)
 	if chance.Intn(8) == 0 {
@@ -79,6 +83,9 @@ func person() map[string]any {
 	if chance.Intn(4) > 0 {
 		out["plan"] = one("gold", "free", "trial")
 	}
+	if chance.Intn(2) > 0 {
+		out["level"] = one(0, 1, 3, "1", false)
+	}
 	return out
 }
 
@@ -103,11 +110,11 @@ func open(flags map[string]any) *ffclient.GoFeatureFlag {
 
 func main() {
 	flags, answers := map[string]any{}, []any{}
-	for i := 0; i < 60; i++ {
+	for i := 0; i < 200; i++ {
 		flags[fmt.Sprintf("flag-%d", i)] = definition()
 	}
 	client := open(flags)
-	for i := 0; i < 60; i++ {
+	for i := 0; i < 200; i++ {
 		for k := 0; k < 20; k++ {
 			name, key := fmt.Sprintf("flag-%d", i), fmt.Sprintf("user-%d", chance.Intn(1000))
 			builder := ffcontext.NewEvaluationContextBuilder(key)
