@@ -1,5 +1,5 @@
 #!/bin/sh
-# Leaves driver, example and flags_example in build/sdk/go (or $SDK_BUILD/go). The example is built
+# Leaves the drivers and the examples in build/sdk/go (or $SDK_BUILD/go). The example is built
 # there in a module of its own, as the README describes.
 set -eu
 sdk=$(cd "$(dirname "$0")" && pwd)
@@ -20,4 +20,7 @@ go mod edit -replace "confman.invalid/confman=$sdk"
 go mod tidy
 build . example
 build "$sdk/../../tests/sdk/drivers/go" driver
-if can_build_flags; then build "$sdk/flags/example" flags_example; fi
+if can_build_flags; then
+    build "$sdk/flags/example" flags_example
+    build "$sdk/flags/internal/driver" provider_driver
+fi

@@ -13,7 +13,8 @@ import (
 
 // startFlags subscribes. The caller holds c.mu.
 func startFlags(ctx context.Context, c *Client) *Flags {
-	f := &Flags{client: c, unsaved: make(chan struct{}, 1), done: make(chan struct{})}
+	f := &Flags{client: c, unsaved: make(chan struct{}, 1), done: make(chan struct{}),
+		status: FlagStatus{FlagsMissing, errors.New("no server has answered yet")}}
 	s := &stream{client: c, kind: "flags", query: f.query, handle: f.onFlags, ended: f.onEnd,
 		fallback: f.startFromCache, report: c.report, cacheFile: f.cache().path,
 		subject: "the flags in environment " + c.environmentLabel(),
@@ -25,6 +26,7 @@ func startFlags(ctx context.Context, c *Client) *Flags {
 	if err := s.start(); err != nil {
 		f.stream = nil
 		f.fail(err)
+		f.status.Cause = err
 		return f
 	}
 	go f.maintain(s.ctx)
@@ -68,7 +70,7 @@ func (f *Flags) onFlags(m *message) error {
 	set.add(change.Flags, old, &f.usage)
 	f.unanswered = 0
 	f.offline.Store(false)
-	f.replace(set)
+	f.replace(set, nil)
 	if change.Warning != "" {
 		f.warnOnce(change.Warning, change.Warning)
 	}
@@ -88,8 +90,9 @@ func (f *Flags) previous() *flagSet {
 	return f.stored
 }
 
-// replace makes the server's state current, saves it, and then tells the listeners.
-func (f *Flags) replace(set *flagSet) {
+// replace makes the server's state current, saves it, and then tells the listeners. It passes
+// invalid to answered.
+func (f *Flags) replace(set *flagSet, invalid error) {
 	old := f.previous()
 	names := set.changesSince(old)
 	isFirst := f.set.Swap(set) == nil
@@ -98,6 +101,7 @@ func (f *Flags) replace(set *flagSet) {
 		// A result from a server that sends no flags may be older than any compiled form.
 		return set.flags[name] != old.flags[name] || (old.Remote && !set.Remote)
 	})
+	f.answered(invalid)
 	if isFirst {
 		names = sortedKeys(set.flags)
 	} else if len(names) == 0 && set.Remote == old.Remote {
@@ -121,6 +125,7 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 	s, failure := f.stream, serverError(err)
 	triedAll := s.failures > len(f.client.endpoints)
 	if !errors.Is(err, ErrDenied) && failure.Status != http.StatusBadRequest {
+		f.missed(err)
 		if failure.Code != "" && failure.Status < 500 {
 			f.unanswered = 0
 		} else {
@@ -134,10 +139,17 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 	refusal := fmt.Errorf("%s refused access to %s: %w", e.name, s.subject, err)
 	f.fail(refusal)
 	s.reportOnce(err.Error(), refusal)
-	// Another member may still send the flags that are in use.
-	if set := f.set.Load(); failure.Status != http.StatusUnauthorized &&
-		(set == nil || (!set.Remote && triedAll)) {
-		f.replace(&flagSet{Name: f.client.environmentLabel(), Remote: true})
+	var invalid error
+	if !s.overLimit {
+		invalid = refusal
+	}
+	switch set := f.set.Load(); {
+	case failure.Status == http.StatusUnauthorized:
+		f.missed(refusal)
+	case set != nil && set.Remote:
+		f.answered(invalid)
+	case set == nil || triedAll: // Another member may still send the flags that are in use.
+		f.replace(&flagSet{Name: f.client.environmentLabel(), Remote: true}, invalid)
 	}
 	s.settle(nil)
 	return true
@@ -153,10 +165,12 @@ func (f *Flags) startFromCache(cause error) error {
 		cause = fmt.Errorf("%w; cannot start from cache file %s: %v", cause, path, f.unusable)
 	default:
 		f.set.Store(set)
+		f.setStatus(FlagsStale, cause)
 		f.client.report(fmt.Errorf("%w; started from cache file %s", cause, path))
 		return nil
 	}
 	f.fail(cause)
+	f.setStatus(FlagsMissing, cause)
 	f.client.report(fmt.Errorf("flags have their defaults until a server answers: %w", cause))
 	return nil
 }

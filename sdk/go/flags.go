@@ -78,12 +78,15 @@ type Flags struct {
 
 	mu        sync.Mutex
 	listeners []func(names []string)
+	watchers  []func(FlagStatus)
+	status    FlagStatus
 
 	warned   sync.Map
 	warnings atomic.Int64 // the size of warned
 
 	// Only the stream's goroutine uses these.
 	unanswered int      // attempts in a row that have reached no member
+	misses     int      // connections that have ended since the last flags
 	pending    *message // the parts of a change that has more
 	stored     *flagSet // from the cache file, until it is replaced or used
 	unusable   error    // why the cache file cannot be used

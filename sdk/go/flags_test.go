@@ -1,6 +1,7 @@
 package confman
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -267,4 +268,14 @@ func TestCountsAreKeptUntilTheyArrive(t *testing.T) {
 	s.status.Store(200)
 	equal(t, s.client.Close(), nil)
 	equal(t, <-s.usage, `{"counts":{"a":1,"b":2}}`)
+}
+
+func TestFlagsAreReadyIfTheyAreTooManyToSend(t *testing.T) {
+	s := serveFlags(t, "", 0)
+	for i := 0; i < 2; i++ { // the first denial may mean only that a token has expired
+		s.messages <- `{"type":"denied","code":"answer_too_large","detail":"too many"}`
+	}
+	if status := s.client.Flags(context.Background()).Status(); status.State != FlagsReady {
+		t.Fatal(status)
+	}
 }

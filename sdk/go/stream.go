@@ -95,6 +95,8 @@ type stream struct {
 	causes   map[string]string // the last failure of each endpoint
 	reported string
 	retried  bool
+
+	overLimit bool // the last connection was denied only because there are too many flags to send
 }
 
 // start runs the stream in the background. The caller holds client.mu.
@@ -366,6 +368,7 @@ func (w *watchdog) Read(p []byte) (int, error) {
 
 // connect subscribes at one member, and returns why the connection ended.
 func (s *stream) connect(e *endpoint) (err error) {
+	s.overLimit = false
 	ctx, cancel := context.WithCancel(s.ctx)
 	dog := &watchdog{limit: s.connectLimit()}
 	dog.timer = time.AfterFunc(dog.limit, cancel)
@@ -427,6 +430,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 		case "goodbye":
 			return goodbye(time.Duration(m.ReconnectMS) * time.Millisecond)
 		case "denied":
+			s.overLimit = m.Code == "answer_too_large"
 			return &ServerError{Code: "denied", Detail: m.Detail}
 		case "error":
 			if m.ID != nil {

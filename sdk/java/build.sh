@@ -1,6 +1,6 @@
 #!/bin/sh
-# Builds and tests the jars, and leaves the executables driver, example, flags_example and
-# spring_driver in ${SDK_BUILD:-build/sdk}/java. Maven runs only if a source has changed.
+# Builds and tests the jars, and leaves the drivers and the examples as executables
+# in ${SDK_BUILD:-build/sdk}/java. Maven runs only if a source has changed.
 set -eu
 cd "$(dirname "$0")"
 root=$(cd ../.. && pwd)
@@ -27,6 +27,7 @@ executable() {
     chmod +x "$out/$1"
 }
 executable driver Driver
+executable provider_driver ProviderDriver
 executable example Example
 executable flags_example FlagsExample
 executable spring_driver SpringDriver

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the SDK into an application, and leaves driver, example and flags_example in
+# Installs the SDK into an application, and leaves the drivers and the examples in
 # build/sdk/node (or $SDK_BUILD/node).
 set -eu
 sdk=$(cd "$(dirname "$0")" && pwd)
@@ -13,5 +13,6 @@ executable() {
     chmod +x "$1"
 }
 executable driver "$sdk/../../tests/sdk/drivers/node/driver.mjs"
+executable provider_driver "$sdk/../../tests/sdk/drivers/node/provider_driver.mjs"
 executable example "$sdk/examples/example.mjs"
 executable flags_example "$sdk/examples/flags.mjs"

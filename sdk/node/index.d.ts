@@ -138,6 +138,7 @@ export interface Evaluation {
  * in the background. After a timeout, `evaluate` does the same until a server answers again.
  */
 export interface Flags extends EventEmitter {
+  readonly status: FlagStatus;
   enabled(name: string, context?: Context, defaultValue?: boolean): boolean;
   /** Also returns the default if the flag has another type. */
   value(name: string, defaultValue: boolean, context?: Context): boolean;
@@ -150,7 +151,16 @@ export interface Flags extends EventEmitter {
   on(event: "evaluation", listener: (result: Evaluation, context: Context) => unknown): this;
   /** Runs after flags have changed, and the cache file has been written. */
   on(event: "change", listener: (names: readonly string[]) => unknown): this;
+  /** Runs when the state of `status` has changed. */
+  on(event: "status", listener: (status: FlagStatus) => unknown): this;
   on(event: "error", listener: (error: ConfmanError) => unknown): this;
+}
+
+export interface FlagStatus {
+  /** "stale" while no server keeps the flags current, and "error" while there are none. */
+  readonly state: "ready" | "stale" | "error";
+  /** Why the state is not "ready". */
+  readonly cause?: string;
 }
 
 export interface Instance {

@@ -255,8 +255,8 @@ class Program:
 
 
 class Driver(Program):
-    def __init__(self, language, folder, variables):
-        super().__init__(language, "driver", folder, variables)
+    def __init__(self, language, folder, variables, name="driver"):
+        super().__init__(language, name, folder, variables)
 
     def send(self, *words):
         print(*words, file=self.process.stdin)

@@ -3,6 +3,7 @@
 package flags
 
 import (
+	"errors"
 	"net/http"
 
 	"confman.invalid/confman"
@@ -23,9 +24,19 @@ func NewProvider(client *confman.Client) *ofrep.Provider {
 }
 
 // Setup makes NewInProcessProvider(client) OpenFeature's default provider, and returns a client
-// for it. It waits for the flags as Client.Flags does.
+// for it. It waits for the flags as Client.Flags does. It does not fail without them; the provider's
+// status is ERROR then.
 func Setup(client *confman.Client) (*openfeature.Client, error) {
-	if err := openfeature.SetProviderAndWait(NewInProcessProvider(client)); err != nil {
+	provider := NewInProcessProvider(client)
+	err := openfeature.SetProviderAndWait(provider)
+	var missing *openfeature.ProviderInitError
+	if errors.As(err, &missing) {
+		// After a failed Init, only SetProvider listens for the event that the flags have arrived.
+		err = openfeature.SetProvider(provider)
+	} else if err == nil {
+		provider.follow()
+	}
+	if err != nil {
 		return nil, err
 	}
 	return openfeature.NewDefaultClient(), nil

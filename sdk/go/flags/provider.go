@@ -4,45 +4,105 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"time"
 
 	"confman.invalid/confman"
 	"github.com/open-feature/go-sdk/openfeature"
 )
 
-// InProcessProvider is an OpenFeature provider that evaluates with Client.Flags.
+// OpenFeature sets the status after Init has returned, and would overwrite an earlier event. It does
+// not tell a provider when it has done so.
+const firstEventDelay = 100 * time.Millisecond
+
+// InProcessProvider is an OpenFeature provider that evaluates with Client.Flags. Its status is ERROR
+// until there are flags, and STALE while no server keeps them current.
 type InProcessProvider struct {
 	flags  func() *confman.Flags
 	events chan openfeature.Event
+
+	mu        sync.Mutex
+	announced confman.FlagState // the state that OpenFeature knows
+	delay     *time.Timer       // from Init until the first event; nil after Shutdown
+	following bool
 }
 
 // NewInProcessProvider returns the provider that Setup uses, for one of OpenFeature's domains.
+// Register it with SetNamedProvider: after a failed Init, the functions that wait ignore its events.
 func NewInProcessProvider(client *confman.Client) *InProcessProvider {
 	p := &InProcessProvider{events: make(chan openfeature.Event, 256)}
 	p.flags = sync.OnceValue(func() *confman.Flags {
 		flags := client.Flags(context.Background())
-		flags.OnChange(p.announce)
+		flags.OnChange(func(names []string) {
+			p.emit(openfeature.ProviderConfigChange,
+				openfeature.ProviderEventDetails{FlagChanges: names})
+		})
+		flags.OnStatus(func(confman.FlagStatus) { p.announce() })
 		return flags
 	})
 	return p
 }
 
-func (p *InProcessProvider) announce(names []string) {
+func (p *InProcessProvider) emit(kind openfeature.EventType,
+	details openfeature.ProviderEventDetails) {
 	select {
-	case p.events <- openfeature.Event{ProviderName: p.Metadata().Name,
-		EventType:            openfeature.ProviderConfigChange,
-		ProviderEventDetails: openfeature.ProviderEventDetails{FlagChanges: names}}:
+	case p.events <- openfeature.Event{ProviderName: p.Metadata().Name, EventType: kind,
+		ProviderEventDetails: details}:
 	default: // nobody reads the events of a provider that has been replaced
 	}
 }
 
-// Init waits as Client.Flags does, and never fails.
-func (p *InProcessProvider) Init(openfeature.EvaluationContext) error {
-	p.flags()
-	return nil
+// announce emits the state of the flags, unless OpenFeature knows it.
+func (p *InProcessProvider) announce() {
+	flags := p.flags()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	status := flags.Status()
+	if !p.following || status.State == p.announced {
+		return
+	}
+	switch p.announced = status.State; status.State {
+	case confman.FlagsReady:
+		p.emit(openfeature.ProviderReady, openfeature.ProviderEventDetails{})
+	case confman.FlagsStale:
+		p.emit(openfeature.ProviderStale,
+			openfeature.ProviderEventDetails{Message: status.Cause.Error()})
+	case confman.FlagsMissing:
+		p.emit(openfeature.ProviderError, openfeature.ProviderEventDetails{
+			Message: status.Cause.Error(), ErrorCode: openfeature.ProviderNotReadyCode})
+	}
 }
 
-// Shutdown does nothing, because the subscription belongs to the Client.
-func (p *InProcessProvider) Shutdown() {}
+func (p *InProcessProvider) follow() {
+	p.mu.Lock()
+	p.following = p.delay != nil
+	p.mu.Unlock()
+	p.announce()
+}
+
+// Init waits as Client.Flags does, and fails if there are no flags. The provider keeps trying.
+func (p *InProcessProvider) Init(openfeature.EvaluationContext) error {
+	status := p.flags().Status()
+	p.Shutdown()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.announced, p.delay = confman.FlagsReady, time.AfterFunc(firstEventDelay, p.follow)
+	if status.State != confman.FlagsMissing {
+		return nil
+	}
+	p.announced = status.State
+	return &openfeature.ProviderInitError{ErrorCode: openfeature.ProviderNotReadyCode,
+		Message: status.Cause.Error()}
+}
+
+// Shutdown ends the events of the status. The subscription belongs to the Client.
+func (p *InProcessProvider) Shutdown() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.delay != nil {
+		p.delay.Stop()
+	}
+	p.delay, p.following = nil, false
+}
 
 // Metadata names the provider.
 func (p *InProcessProvider) Metadata() openfeature.Metadata {
@@ -52,7 +112,7 @@ func (p *InProcessProvider) Metadata() openfeature.Metadata {
 // Hooks returns none.
 func (p *InProcessProvider) Hooks() []openfeature.Hook { return nil }
 
-// EventChannel delivers an event for each change of flags.
+// EventChannel delivers an event for each change of flags, and of their status.
 func (p *InProcessProvider) EventChannel() <-chan openfeature.Event { return p.events }
 
 // BooleanEvaluation evaluates a boolean flag.

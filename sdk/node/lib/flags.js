@@ -35,6 +35,8 @@ class Flags extends EventEmitter {
   #remoteOnly = false;
   /** Why there is no set yet. */
   #cause = "no server has answered";
+  /** @type {import("../index").FlagStatus} */
+  #status = { state: "error", cause: this.#cause };
   #environment = "";
   /** @type {Update[]} The messages of an update that is not complete. */
   #parts = [];
@@ -81,8 +83,26 @@ class Flags extends EventEmitter {
       handle: (update) => this.#onUpdate(update),
       fallback: (cause) => this.#startFromCache(cause),
       refused: (error, isLasting) => this.#onRefusal(error, isLasting),
+      lost: (cause) => this.#onLoss(cause),
       report: (error) => this.#report(error),
     });
+  }
+
+  get status() {
+    return this.#status;
+  }
+
+  /** @param {import("../index").FlagStatus["state"]} state @param {string} [cause] */
+  #setStatus(state, cause) {
+    const isNew = state !== this.#status.state;
+    this.#status = Object.freeze({ state, cause });
+    if (!isNew) return;
+    notify(this, "status", [this.#status], "flags", this.#allItems, (e) => this.#report(e));
+  }
+
+  /** @param {string} cause */
+  #onLoss(cause) {
+    this.#setStatus(this.#status.state === "error" ? "error" : "stale", cause);
   }
 
   /** @param {Flags} flags */
@@ -238,6 +258,7 @@ class Flags extends EventEmitter {
       flags: parts.flatMap(({ flags }) => flags),
     });
     if (changed.length || parts[0].full) await this.#save(); // the key may be another one
+    this.#setStatus("ready");
     this.#stream.settle();
     const names = wasUsable ? changed : [...this.#set?.flags.keys() ?? []];
     if (!names.length) return;
@@ -282,9 +303,11 @@ class Flags extends EventEmitter {
    */
   async #onRefusal(error, isLasting) {
     this.#cause = messageOf(error);
-    if (statusOf(error) === 401) return;
+    if (statusOf(error) === 401) return this.#onLoss(this.#cause);
     this.#remoteOnly = true;
     if (!isLasting) return;
+    if (this.#stream.isOverLimit) this.#setStatus("ready");
+    else this.#setStatus("error", this.#cause);
     await this.#restore().catch(() => {});
     if (!this.#set) return;
     this.#collectCounts();
@@ -316,7 +339,9 @@ class Flags extends EventEmitter {
     await this.#restore().catch((error) => {
       outcome = `cannot start from cache file ${path}: ${messageOf(error)}`;
     });
-    this.#report(new ConfmanError(cause.code, `${cause.message}; ${outcome}`));
+    const message = `${cause.message}; ${outcome}`;
+    this.#setStatus(this.#set || this.#remoteOnly ? "stale" : "error", message);
+    this.#report(new ConfmanError(cause.code, message));
   }
 
   /** Writes the cache file, after any write that is under way. */

@@ -24,17 +24,42 @@ function loadOpenFeature() {
 
 /** @type {typeof import("../openfeature").createProvider} */
 const createProvider = (client) => {
-  const { OpenFeatureEventEmitter, ProviderEvents } = loadOpenFeature();
+  const { OpenFeatureEventEmitter, ProviderEvents, ProviderNotReadyError } = loadOpenFeature();
   const events = new OpenFeatureEventEmitter();
+  const eventOf =
+    { ready: ProviderEvents.Ready, stale: ProviderEvents.Stale, error: ProviderEvents.Error };
+  const ready = client.flags();
+  ready.catch(() => {}); // `initialize` reports it
+  /** The state that OpenFeature knows. */
+  let announced = "ready";
+  let isOpen = false;
   /** @param {readonly string[]} names */
   const onChange = (names) =>
     events.emit(ProviderEvents.ConfigurationChanged, { flagsChanged: [...names] });
-  // There is no `initialize`: until that had ended, OpenFeature would answer with the defaults.
-  const ready = client.flags();
-  ready.then((flags) => flags.on("change", onChange), () => {});
-  /** @param {string} name @param {any} defaultValue @param {object} context */
-  const evaluate = async (name, defaultValue, context) => {
-    const type = /** @type {import("../index").FlagType} */ (typeof defaultValue);
+  /** @param {import("../index").FlagStatus} status */
+  const onStatus = ({ state, cause }) => {
+    if (state === announced) return;
+    announced = state;
+    const code = state === "error" ? { errorCode: "PROVIDER_NOT_READY" } : {};
+    events.emit(eventOf[state], { message: cause, ...code });
+  };
+  const initialize = async () => {
+    isOpen = true;
+    const flags = await ready;
+    if (!isOpen) return;
+    flags.on("change", onChange);
+    // OpenFeature sets the status after this function, so it would overwrite an event from here.
+    setImmediate(() => isOpen && onStatus(flags.on("status", onStatus).status));
+    announced = flags.status.state === "error" ? "error" : "ready";
+    if (announced === "error") throw new ProviderNotReadyError(flags.status.cause);
+  };
+  const onClose = async () => {
+    isOpen = false;
+    void ready.then((flags) => flags.off("change", onChange).off("status", onStatus), () => {});
+  };
+  /** @param {string} name @param {any} defaultValue @param {object} context
+   * @param {import("../index").FlagType} [type] */
+  const evaluate = async (name, defaultValue, context, type) => {
     const { value, variant, reason, metadata, errorCode, errorMessage } =
       await (await ready).evaluate(name, context, type);
     // OpenFeature's callers may change what they get.
@@ -46,17 +71,24 @@ const createProvider = (client) => {
     metadata: { name: "confman" },
     runsOn: "server",
     events,
-    resolveBooleanEvaluation: evaluate,
-    resolveStringEvaluation: evaluate,
-    resolveNumberEvaluation: evaluate,
-    resolveObjectEvaluation: evaluate,
+    initialize,
+    onClose,
+    resolveBooleanEvaluation: (name, value, context) => evaluate(name, value, context, "boolean"),
+    resolveStringEvaluation: (name, value, context) => evaluate(name, value, context, "string"),
+    resolveNumberEvaluation: (name, value, context) => evaluate(name, value, context, "number"),
+    // This default may be any JSON value, so only an object says what the caller expects.
+    resolveObjectEvaluation: (name, value, context) =>
+      evaluate(name, value, context, typeof value === "object" ? "object" : undefined),
   };
 };
 
 /** @type {typeof import("../openfeature").setupFlags} */
 const setupFlags = async (client) => {
-  const { OpenFeature } = loadOpenFeature();
-  await Promise.all([OpenFeature.setProviderAndWait(createProvider(client)), client.flags()]);
+  const { OpenFeature, ProviderNotReadyError } = loadOpenFeature();
+  await OpenFeature.setProviderAndWait(createProvider(client)).catch((error) => {
+    if (!(error instanceof ProviderNotReadyError)) throw error;
+  });
+  await new Promise(setImmediate); // for the status of a start from the cache file
   return OpenFeature.getClient();
 };
 

@@ -17,6 +17,7 @@ const { parseJson } = require("./values");
  * @property {(error: ConfmanError) => void} report
  * @property {(error: unknown, isLasting: boolean) => Promise<void>} [refused] is told of a member
  *   that answers but does not deliver. With it, the start never fails.
+ * @property {(cause: string) => void} [lost] is told when every member has failed after the start
  * @property {string} [cacheFile]
  * @property {() => import("./values").Item[]} [items] the configs that an error may quote
  */
@@ -79,6 +80,8 @@ class Stream {
     this.lostAt = Infinity;
     /** Whether `handle` has had no message of this connection yet. */
     this.isFirstMessage = true;
+    /** Whether the last connection was denied only because there are too many flags to send. */
+    this.isOverLimit = false;
     /** @type {string | undefined} What the open connection was authorized with. */
     this.authorization = undefined;
     /** Whether the connection is being replaced for a renewed token, until its first message. */
@@ -201,6 +204,7 @@ class Stream {
     const attempts = cluster.endpoints.length;
     const causes = [...outage.causes.values()].join("; ");
     const unavailable = new ConfmanError("unavailable", `no server is available: ${causes}`);
+    if (this.started && outage.failures > attempts) this.subscriber.lost?.(unavailable.message);
     if (denied) {
       const failure = wrap(`${endpoint.name} denied access to ${this.subscriber.subject()}`, error);
       this.settle(failure);
@@ -246,6 +250,7 @@ class Stream {
     // The numbers of flags are floating-point values, however large they are.
     const parse = this.subscriber.kind === "flags" ? JSON.parse : parseJson;
     this.isFirstMessage = true;
+    this.isOverLimit = false;
     try {
       const parser = new EventParser();
       for await (const chunk of await this.subscribe(endpoint, connection.signal)) {
@@ -294,6 +299,7 @@ class Stream {
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
       this.move(); // the token may have changed since the request was sent
     } else if (message.type === "denied") {
+      this.isOverLimit = message.code === "answer_too_large";
       throw new ServerError(0, "denied", message.detail);
     } else if (message.type === "error") {
       const error = new ServerError(0, message.code, message.detail);

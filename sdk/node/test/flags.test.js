@@ -184,6 +184,7 @@ test("OpenFeature gets details and changes", async (t) => {
   const flags = await setupFlags(server.client);
   (await flags.getObjectValue("o", {})).a = 2;
   assert.deepEqual(await flags.getObjectValue("o", {}), { a: 1 });
+  assert.deepEqual(await flags.getObjectValue("o", "any JSON value"), { a: 1 });
   assert.equal((await flags.getStringDetails("o", "")).errorCode, "TYPE_MISMATCH");
   const { value, reason, errorCode } = await flags.getBooleanDetails("off", true);
   assert.deepEqual([value, reason, errorCode], [true, "DISABLED", undefined]);
@@ -191,6 +192,11 @@ test("OpenFeature gets details and changes", async (t) => {
     new Promise((done) => flags.addHandler(ProviderEvents.ConfigurationChanged, done));
   server.send(update([{ name: "o", deleted: true }], { full: false }));
   assert.deepEqual((await changed).flagsChanged, ["o"]);
+});
+
+test("OpenFeature is ready if the flags are too many to send", async (t) => {
+  const server = await scripted(t, { type: "denied", code: "answer_too_large", detail: "many" });
+  assert.equal((await setupFlags(server.client.on("error", () => {}))).providerStatus, "READY");
 });
 
 test("a script that never closes its client exits, and its evaluations count", async (t) => {

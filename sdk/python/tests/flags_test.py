@@ -225,6 +225,13 @@ class FlagsTest(Case):
         self.assertEqual(events.get(timeout=SECONDS).flags_changed, ["a"])
         self.assertEqual(asyncio.run(client.get_integer_value_async("a", 0)), 2)
 
+    def test_openfeature_is_ready_if_the_flags_are_too_many_to_send(self):
+        self.serve([WELCOME, {"type": "denied", "code": "answer_too_large", "detail": "too many"}])
+        client = confman.flags.setup(self.client, "test")
+        self.addCleanup(api.shutdown)
+        self.assertEqual((client.get_provider_status().name, client.get_boolean_value("a", False)),
+                         ("READY", True))
+
     def test_asyncio_is_not_blocked_by_a_request_or_its_own_error_listener(self):
         async def main():
             errors = asyncio.Queue()

@@ -5,7 +5,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ._cache import CacheFile
 from ._errors import CacheError, ConfmanError, UnavailableError
@@ -13,7 +13,7 @@ from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
 from ._rules import FlagSet
-from ._stream import Denied, Dispensable, Ended, Message
+from ._stream import Denied, Dispensable, Ended, Message, OverLimit
 from ._subscription import Session, Subscription
 from ._transport import Response
 from ._usage import Usage
@@ -27,6 +27,12 @@ class Local(NamedTuple):
     """Flags with the result objects that their evaluations share."""
     rules: FlagSet
     results: dict[str, list[Evaluation]]
+
+
+class Status(NamedTuple):
+    """Whether the flags are current, may be outdated, or are missing, and why."""
+    state: Literal["ready", "stale", "error"]
+    cause: str = ""
 
 
 def _compile(flags: Sequence[Message], shared: Message, old: Local | None) -> Local:
@@ -54,6 +60,9 @@ class FlagSubscription(Subscription):
         self.listeners: tuple[ChangeListener, ...] = ()
         # Unlike listeners, OpenFeature's providers do not make a forked child subscribe.
         self.providers: list[ChangeListener] = []
+        self.status = Status("error", "no server has answered yet")
+        self.status_listeners: list[Callable[[], object]] = []
+        self._misses = 0                    # connections that have ended since the last flags
         self._stored: Local | None = None   # the cache file's flags, until the start has ended
         self._has_file = False
 
@@ -98,6 +107,9 @@ class FlagSubscription(Subscription):
             self._answered.wait(self._transport.timeout if self._waits else 0)
             with self._lock:
                 error = None if self.ready else self._start_offline(damage)
+                if error:
+                    usable = self.ready or self.member_answers
+                    self._set_status(Status("stale" if usable else "error", str(error)))
                 self._loaded, self._stored = True, None
         if error:
             self.report(error)
@@ -139,14 +151,26 @@ class FlagSubscription(Subscription):
             error = None
         self._parts, self._delivered = [], False
         self.member_answers = isinstance(error, Ended)
+        self._misses = 0 if isinstance(error, Denied) else self._misses + 1
+        # The first miss has ended a good connection, and the loss of one member is routine.
+        if self._misses > len(self._transport.endpoints) and self.status.state == "ready":
+            self._set_status(Status("stale", str(error or "no server is available")))
         if isinstance(error, Denied):
             with self._lock:
                 if self.local or self._stored:      # No server would keep them current.
                     self.remote.unsaved = True
                 self.local, self.ready = None, True
+                self._set_status(Status("ready") if isinstance(error, OverLimit)
+                                 else Status("error", str(error)))
             self._answered.set()
             error = Dispensable()   # Each evaluation reports a denial that concerns it.
         super()._on_disconnect(error)
+
+    def _set_status(self, status: Status) -> None:
+        with self._lock:
+            old, self.status = self.status, status
+            for listener in tuple(self.status_listeners) if old.state != status.state else ():
+                listener()
 
     @property
     def _offline(self) -> bool:
@@ -163,7 +187,8 @@ class FlagSubscription(Subscription):
         parts, self._parts, self._delivered = self._parts, [], True
         with self._lock:
             self._errors.clear()
-            changed = self._apply(parts)
+            changed, self._misses = self._apply(parts), 0
+            self._set_status(Status("ready"))
             for listener in (*self.listeners, *self.providers) if changed else ():
                 try:
                     listener(changed)

@@ -30,6 +30,10 @@ class Denied(AuthError):
     """The credentials are valid, but may not subscribe."""
 
 
+class OverLimit(Denied):
+    """There are too many flags to send, but the server can evaluate them."""
+
+
 class Ended(UnavailableError):
     """A member answers, but has ended the subscription, usually because it has no leader."""
 
@@ -222,7 +226,8 @@ class Stream:
                 self._server_delay = message.get("reconnect_ms", 0) / 1000
                 return
             elif kind == "denied":
-                raise Denied(f"{endpoint} denied these credentials access to "
+                denial = OverLimit if message.get("code") == "answer_too_large" else Denied
+                raise denial(f"{endpoint} denied these credentials access to "
                              f"{self._subscriber._subject}: {message['detail']}")
             elif kind == "error" and message.get("code") == "unknown_environment":
                 raise UnknownEnvironment(

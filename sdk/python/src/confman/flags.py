@@ -1,11 +1,12 @@
 """Makes a client's flags an OpenFeature provider. Needs the extra `flags`."""
+import contextlib
 from typing import Any
 
 from openfeature import api
 from openfeature.client import OpenFeatureClient
 from openfeature.evaluation_context import EvaluationContext
-from openfeature.event import ProviderEventDetails
-from openfeature.exception import ErrorCode
+from openfeature.event import ProviderEvent, ProviderEventDetails
+from openfeature.exception import ErrorCode, ProviderNotReadyError
 from openfeature.flag_evaluation import FlagResolutionDetails, Reason
 from openfeature.provider import AbstractProvider, Metadata
 
@@ -15,13 +16,20 @@ from ._flags import BaseFlags
 
 __all__ = ["setup"]
 
+_EVENTS = {"ready": ProviderEvent.PROVIDER_READY, "stale": ProviderEvent.PROVIDER_STALE,
+           "error": ProviderEvent.PROVIDER_ERROR}
+
 
 def setup(client: Client | AsyncClient, domain: str | None = None) -> OpenFeatureClient:
     """Makes `client.flags()` the OpenFeature provider, of one domain or the default one. Like that
-    method, it waits for the flags until the timeout, and does not fail."""
+    method, it waits for the flags until the timeout, and does not fail. The provider's status is
+    ERROR until there are flags, and STALE while no server keeps them current."""
     flags = client._flags(None, None)
     flags._subscription._start()
-    api.set_provider_and_wait(_Provider(flags), domain)
+    provider = _Provider(flags)
+    with contextlib.suppress(ProviderNotReadyError):
+        api.set_provider_and_wait(provider, domain)
+    provider.follow()
     return api.get_client(domain)
 
 
@@ -65,15 +73,38 @@ class _Provider(AbstractProvider):
     def __init__(self, flags: BaseFlags) -> None:
         super().__init__()
         self._flags = flags
-        flags._subscription.providers.append(self._on_change)
+        self._announced = "ready"       # the state that OpenFeature knows
 
     def get_metadata(self) -> Metadata:
         return Metadata(name="confman")
 
+    def initialize(self, evaluation_context: EvaluationContext) -> None:
+        state, cause = self._flags._subscription.status
+        if state == "error":
+            self._announced = state
+            raise ProviderNotReadyError(cause)
+
+    def follow(self) -> None:
+        """Starts the events. OpenFeature sets the status after `initialize`, so it would overwrite
+        an event from there."""
+        subscription = self._flags._subscription
+        with subscription._lock:
+            subscription.providers.append(self._on_change)
+            subscription.status_listeners.append(self._on_status)
+            self._on_status()
+
     def shutdown(self) -> None:
         """The flags belong to the client, and stay open."""
-        if self._on_change in self._flags._subscription.providers:
+        with contextlib.suppress(ValueError):
             self._flags._subscription.providers.remove(self._on_change)
+            self._flags._subscription.status_listeners.remove(self._on_status)
+
+    def _on_status(self) -> None:
+        state, cause = self._flags._subscription.status
+        if state != self._announced:
+            self._announced = state
+            code = ErrorCode.PROVIDER_NOT_READY if state == "error" else None
+            self.emit(_EVENTS[state], ProviderEventDetails(message=cause or None, error_code=code))
 
     def _on_change(self, names: tuple[str, ...]) -> None:
         self.emit_provider_configuration_changed(ProviderEventDetails(flags_changed=list(names)))

@@ -152,7 +152,8 @@ public final class Confman implements AutoCloseable {
                 FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
                 closeLater(feed::close);
                 flags = new Flags(feed, options, feeds); // The error listener may ask for them.
-                feed.start(flags::changed, feeds.stream().noneMatch(ConfigFeed::awaitsServer));
+                feed.start(flags::changed, flags::statusChanged,
+                        feeds.stream().noneMatch(ConfigFeed::awaitsServer));
                 flagsStarted = true;
             }
             return flags;

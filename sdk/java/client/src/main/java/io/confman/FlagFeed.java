@@ -35,6 +35,11 @@ final class FlagFeed {
     private volatile Runnable stalled;
     private volatile boolean unsaved;
     private boolean saveFailed;
+    private volatile FlagStatus status =
+            new FlagStatus(FlagStatus.State.MISSING, "no server has answered yet");
+    private Consumer<FlagStatus> statusListener;
+    /** The connections that have ended since the last flags. */
+    private int misses;
 
     /** Without a set, the server evaluates all flags if it is {@code remote}, and else nobody. */
     private record State(FlagSet set, boolean remote) { }
@@ -50,7 +55,8 @@ final class FlagFeed {
     }
 
     /** Waits for the first set. Later, {@code listener} gets the names of the changed flags. */
-    void start(Consumer<Set<String>> listener, boolean waits) {
+    void start(Consumer<Set<String>> listener, Consumer<FlagStatus> onStatus, boolean waits) {
+        statusListener = onStatus;
         environment = transport.environmentName();
         String fallback = load();
         try {
@@ -64,11 +70,13 @@ final class FlagFeed {
             String instead = state.remote() ? "asking the server for each evaluation"
                     : outage ? fallback : "using their defaults";
             state = outage ? known : state;
+            setStatus(outage && (state.set() != null || state.remote())
+                    ? new FlagStatus(FlagStatus.State.STALE, e.getMessage()) : withoutSet(e));
             subscription.markReported(e);
             options.report(new ConfmanException(e.kind(), "cannot load the flags: "
                     + e.getMessage() + "; " + instead));
         }
-        subscription.follow(message -> receive(message, listener), this::useServerIfDenied);
+        subscription.follow(message -> receive(message, listener), this::onFailure);
         Transport.daemon("confman-flag-upkeep", this::keepUp).start();
     }
 
@@ -121,8 +129,40 @@ final class FlagFeed {
             unsaved = unsaved || differs;
         }
         save();
+        misses = 0;
+        setStatus(FlagStatus.READY);
         if (!news.isEmpty()) {
             listener.accept(news);
+        }
+    }
+
+    private void onFailure(ConfmanException error) {
+        useServerIfDenied(error);
+        if (error.status() == 403 && state.remote()) {
+            misses = 0;
+            setStatus(withoutSet(error));
+        } else if (++misses > transport.endpoints().size()
+                && status.state() == FlagStatus.State.READY) {
+            // The first miss has ended a good connection, and the loss of one member is routine.
+            setStatus(new FlagStatus(FlagStatus.State.STALE, error.getMessage()));
+        }
+    }
+
+    /** The server evaluates flags that are too many to send, but not those that it refuses. */
+    private FlagStatus withoutSet(ConfmanException cause) {
+        return subscription.isOverLimit() ? FlagStatus.READY
+                : new FlagStatus(FlagStatus.State.MISSING, cause.getMessage());
+    }
+
+    FlagStatus status() {
+        return status;
+    }
+
+    private void setStatus(FlagStatus next) {
+        boolean differs = next.state() != status.state();
+        status = next;
+        if (differs) {
+            statusListener.accept(next);
         }
     }
 

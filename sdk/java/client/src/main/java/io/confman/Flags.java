@@ -25,6 +25,7 @@ public final class Flags {
     private final Set<ConfigFeed> configFeeds;
     private final List<BiConsumer<Evaluation, Map<String, ?>>> hooks = new CopyOnWriteArrayList<>();
     private final List<Consumer<Set<String>>> listeners = new CopyOnWriteArrayList<>();
+    private final List<Consumer<FlagStatus>> statusListeners = new CopyOnWriteArrayList<>();
     private final Set<Object> warned = ConcurrentHashMap.newKeySet();
 
     Flags(FlagFeed feed, Options options, Set<ConfigFeed> configFeeds) {
@@ -144,10 +145,34 @@ public final class Flags {
         listeners.remove(listener);
     }
 
+    /** Returns whether the flags are current, for example for a readiness check. */
+    public FlagStatus status() {
+        return feed.status();
+    }
+
+    /** Calls a listener when the state of {@link #status} has changed. */
+    public Flags onStatus(Consumer<FlagStatus> listener) {
+        statusListeners.add(listener);
+        return this;
+    }
+
+    /** Stops calling a listener of {@link #onStatus}. */
+    public void removeStatusListener(Consumer<FlagStatus> listener) {
+        statusListeners.remove(listener);
+    }
+
     void changed(Set<String> names) {
-        for (Consumer<Set<String>> listener : listeners) {
+        tell(listeners, Collections.unmodifiableSet(names));
+    }
+
+    void statusChanged(FlagStatus status) {
+        tell(statusListeners, status);
+    }
+
+    private <T> void tell(List<Consumer<T>> all, T news) {
+        for (Consumer<T> listener : all) {
             try {
-                listener.accept(Collections.unmodifiableSet(names));
+                listener.accept(news);
             } catch (Exception | Error e) {
                 report("a listener", e);
             }

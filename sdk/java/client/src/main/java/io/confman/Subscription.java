@@ -38,6 +38,7 @@ final class Subscription {
     private volatile boolean live;
     private volatile long lostNanos = System.nanoTime();
     private boolean resumed;
+    private volatile boolean overLimit;
 
     private static final class Connection {
         private String endpoint;
@@ -192,6 +193,11 @@ final class Subscription {
         reported.clear();
     }
 
+    /** Returns whether the last connection was denied only because of the number of flags. */
+    boolean isOverLimit() {
+        return overLimit;
+    }
+
     boolean triedAll() {
         return failures >= transport.endpoints().size();
     }
@@ -259,6 +265,7 @@ final class Subscription {
 
     private Connection open(String member) {
         retryAfterMs = 0;
+        overLimit = false;
         Transport.Response response =
                 transport.get(member, "/v1/subscribe?" + query.get(), identity);
         if (response.status() != 200) {
@@ -293,7 +300,10 @@ final class Subscription {
                 current.reconnectMs = message.path("reconnect_ms").asLong();
                 throw new ConfmanException(Kind.UNAVAILABLE, endpoint + " is shutting down");
             }
-            case "denied" -> throw denial(current, detail);
+            case "denied" -> {
+                overLimit = message.path("code").asText().equals("answer_too_large");
+                throw denial(current, detail);
+            }
             case "error" -> {
                 if (message.path("code").asText().equals("unknown_environment")) {
                     throw new ConfmanException(Kind.INVALID,

@@ -6,24 +6,50 @@ import dev.openfeature.sdk.EventProvider;
 import dev.openfeature.sdk.ImmutableMetadata;
 import dev.openfeature.sdk.Metadata;
 import dev.openfeature.sdk.ProviderEvaluation;
+import dev.openfeature.sdk.ProviderEvent;
 import dev.openfeature.sdk.ProviderEventDetails;
 import dev.openfeature.sdk.Value;
+import dev.openfeature.sdk.exceptions.ProviderNotReadyError;
 import io.confman.Confman;
 import io.confman.Evaluation;
+import io.confman.FlagStatus;
+import io.confman.FlagStatus.State;
 import io.confman.Flags;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
 /** Translates between OpenFeature's types and {@link Flags}. */
 final class Provider extends EventProvider {
+    /**
+     * OpenFeature sets the status after {@code initialize} has returned, and would overwrite an
+     * earlier event. It does not tell a provider when it has done so.
+     */
+    private static final long FIRST_EVENT_DELAY_MS = 100;
+
     private final Confman confman;
+    /** Emits one status at a time, because OpenFeature's own threads keep no order. */
+    private final ScheduledExecutorService announcer =
+            Executors.newSingleThreadScheduledExecutor(task -> {
+                Thread thread = new Thread(task, "confman-openfeature");
+                thread.setDaemon(true);
+                return thread;
+            });
+    private final Consumer<FlagStatus> statusListener =
+            status -> announcer.execute(() -> announce(status));
     private final Consumer<Set<String>> listener = names -> emitProviderConfigurationChanged(
             ProviderEventDetails.builder().flagsChanged(List.copyOf(names)).build());
     private volatile Flags followed;
+    /** The state that OpenFeature knows. */
+    private volatile State announced;
+    private boolean following;
 
     Provider(Confman confman) {
         this.confman = confman;
@@ -36,14 +62,47 @@ final class Provider extends EventProvider {
 
     @Override
     public void initialize(EvaluationContext context) {
-        followed = confman.flags().onChange(listener);
+        followed = confman.flags().onChange(listener).onStatus(statusListener);
+        FlagStatus status = followed.status();
+        announced = status.state() == State.MISSING ? State.MISSING : State.READY;
+        announcer.schedule(this::follow, FIRST_EVENT_DELAY_MS, TimeUnit.MILLISECONDS);
+        if (status.state() == State.MISSING) {
+            throw new ProviderNotReadyError(status.cause());
+        }
+    }
+
+    /** Brings the status up to date at once. OpenFeature must have finished the initialization. */
+    void awaitStatus() {
+        CompletableFuture.runAsync(this::follow, announcer).join();
+    }
+
+    private void follow() {
+        following = true;
+        announce(followed.status());
+    }
+
+    private void announce(FlagStatus status) {
+        if (!following || status.state() == announced) {
+            return;
+        }
+        announced = status.state();
+        ProviderEvent event = switch (announced) {
+            case READY -> ProviderEvent.PROVIDER_READY;
+            case STALE -> ProviderEvent.PROVIDER_STALE;
+            case MISSING -> ProviderEvent.PROVIDER_ERROR;
+        };
+        emit(event, ProviderEventDetails.builder().message(status.cause())
+                .errorCode(announced == State.MISSING ? ErrorCode.PROVIDER_NOT_READY : null)
+                .build()).await();
     }
 
     @Override
     public void shutdown() {
         if (followed != null) {
             followed.removeListener(listener);
+            followed.removeStatusListener(statusListener);
         }
+        announcer.shutdownNow();
         super.shutdown();
     }
 
