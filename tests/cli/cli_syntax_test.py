@@ -242,11 +242,13 @@ class InputFormats(CommandTest):
              "constraints": constraints}]} for name, share, constraints in (
                 ("huge", 1e300, []), ("negative", -1e300, []), ("nan", "nan", []),
                 ("unlisted", 100, [{"contextName": "plan", "operator": "NOT_IN"}]))]
-        self.cli("flag", "import", "-", "--format", "unleash",
-                 text=json.dumps({"features": features}))
+        done = self.attempt("flag", "import", "-", "--format", "unleash", status=1,
+                            text=json.dumps({"features": features}))
+        for name in "nan", "unlisted":
+            self.assertIn(name + " is left out", done.stderr)
         values = self.http("POST", "/ofrep/v1/evaluate/flags", {"context": {"targetingKey": "u"}})
         self.assertEqual({f["key"]: f["value"] for f in values.json["flags"]},
-                         {"huge": True, "negative": False, "nan": False, "unlisted": True})
+                         {"huge": True, "negative": False})
         split = {"variations": {"a": 1, "b": 2, "c": 3},
                  "defaultRule": {"percentage": {"a": 1e300, "b": -1e300, "c": 100}}}
         done = self.attempt("flag", "import", "-", "--format", "goff", status=1,
