@@ -4,6 +4,7 @@ import { aboutFields } from "./flag_about.js";
 import { conditions, jsonInput, newCondition, showReason, valuesInput } from "./flag_conditions.js";
 import {
   defaultOf,
+  offVariantOf,
   people,
   peopleOf,
   percentOf,
@@ -95,14 +96,20 @@ export class FlagForm {
     const setValue = (/** @type {any} */ to) =>
       this.set(withVariants(this.d, { ...all, [name.value]: to }));
     const remove = () => {
-      if (
-        JSON.stringify([
-          defaultOf(this.d),
-          this.plan.rest,
-          this.plan.steps.map((x) => x.then),
-        ]).includes(JSON.stringify(old))
-      )
+      // A share of 0% holds no user, so its removal moves nobody.
+      const without = (/** @type {any} */ result) =>
+        splitOf(result)
+          ? { fractional: result.fractional.filter((/** @type {any} */ x) => !same(x, [old, 0])) }
+          : result;
+      const rest = without(this.plan.rest),
+        steps = this.plan.steps.map((x) => ({ ...x, then: without(x.then) }));
+      const used = [defaultOf(this.d), this.d.metadata?.offVariant, rest, steps.map((x) => x.then)];
+      if (JSON.stringify(used).includes(JSON.stringify(old)))
         nameField.refuse(`${old} is still in use.`);
+      if (!same(this.plan, { steps, rest })) {
+        this.plan = { steps, rest };
+        this.planned();
+      }
       setValue(undefined);
     };
     await dialog({
@@ -152,6 +159,17 @@ export class FlagForm {
             [...this.variants(), ["", "the caller's"]],
             defaultOf(d) || "",
             choose,
+          ),
+        ),
+        h(
+          "span",
+          { class: "with" },
+          hint("When off"),
+          select(
+            "Off variant",
+            [...this.variants(), ...(offVariantOf(d) ? [] : [["", "the caller's"]])],
+            offVariantOf(d) || "",
+            (to) => (this.set({ metadata: { ...this.d.metadata, offVariant: to } }), this.draw()),
           ),
         ),
       ),

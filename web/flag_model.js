@@ -1,13 +1,14 @@
 // Converts a flag's definition to and from a list of steps, in which the first match decides.
 // Anything that this module does not understand is preserved unchanged.
 import { clock, plural } from "./dom.js";
+import { OPERATORS, rowOf, ruleOf, userList } from "./flag_rules.js";
 import { same } from "./value.js";
 
 /**
  * @typedef {{when: any, then: any}} Step a JSONLogic condition, and a variant or a split
  * @typedef {{steps: Step[], rest: any}} Plan rest: the result if no step matches; null means the
  *   default variant
- * @typedef {{attribute: string, operator: string, value: any}} Row
+ * @typedef {import("./flag_rules.js").Row} Row
  * @typedef {(name: string) => any} Finder a flag's definition; null if there is no such flag, and
  *   undefined if that is unknown
  * @typedef {{by: any[], parts: [string, number][], total: number}} Split
@@ -41,6 +42,18 @@ export const variantsOf = (d) => d.variants || { on: true, off: false };
 /** @type {(d: any) => string | null} */
 export const defaultOf = (d) =>
   "defaultVariant" in d ? d.defaultVariant : isShort(d) && "off" in variantsOf(d) ? "off" : null;
+/**
+ * The variant that the flag serves while it is switched off, as the server chooses it.
+ * @type {(d: any) => string | undefined}
+ */
+export const offVariantOf = (d) => {
+  const all = variantsOf(d);
+  return (
+    d.metadata?.offVariant ??
+    [defaultOf(d) ?? "", ...Object.keys(all)].find((x) => all[x] === false) ??
+    ("off" in all && all.off !== true ? "off" : undefined)
+  );
+};
 /** @type {(d: any) => boolean} */
 export const isOn = (d) => Boolean(d) && d.state !== "DISABLED" && !d.kill && d.enabled !== false;
 /** @type {(d: any) => "on" | "killed" | "disabled"} */
@@ -173,11 +186,13 @@ export const resplitError = (d, split, percents) => {
 };
 
 /** @type {(users: string[]) => any} */
-export const people = (users) => ({ in: [{ var: USER }, users] });
+export const people = (users) => ({ in: [{ var: USER }, userList(users)] });
 /** @type {(when: any) => string[] | null} */
 export const peopleOf = (when) => {
-  const row = rowOf(when);
-  return row && row.attribute === USER && row.operator === "is one of" ? row.value : null;
+  const [who, all] = argumentsOf(when, "in") || [];
+  if (!same(who, { var: USER }) || !Array.isArray(all)) return null;
+  const users = all.filter((x) => typeof x === "string");
+  return same(all, users) || same(when, people(users)) ? users : null;
 };
 
 /** @type {(d: any) => Plan} */
@@ -186,8 +201,10 @@ export const planOf = (d) => {
   if (isBare(d)) return { steps: [], rest: "on" };
   if (isShort(d)) {
     const weight = Math.ceil(numberOf(d.percentage ?? 0) * 100);
+    const steps = d.target_users?.length ? [{ when: people(d.target_users), then: "on" }] : [];
+    if (numberOf(d.percentage ?? 0) === 100) return { steps, rest: "on" };
     return {
-      steps: d.target_users?.length ? [{ when: people(d.target_users), then: "on" }] : [],
+      steps,
       rest: weight
         ? {
             fractional: [
@@ -265,105 +282,13 @@ export const withDefault = (d, defaultVariant) => {
 };
 
 /**
- * Builds the rule for a pattern with up to two "*". It is always an "and", so that it reads back as
- * a pattern. The ends come first, because Node's provider fails on a "substr" of nothing.
- * @type {(a: any, pattern: string) => any}
- */
-const patternRule = (a, pattern) => {
-  const [start, ...more] = pattern.split("*"),
-    [end, middle] = more.reverse(),
-    [from, to] = [start, end || ""].map((x) => [...x].length);
-  const after = from ? { substr: [a, from] } : a;
-  const tests = [
-    start && { starts_with: [a, start] },
-    (end || !start) && { ends_with: [after, end] },
-    middle && { in: [middle, to ? { substr: [a, from, -to] } : after] },
-  ];
-  return { and: more.length ? tests.filter(Boolean) : [{ "==": [a, start] }] };
-};
-/** @type {(rule: any) => Row | null} */
-const patternRow = (rule) => {
-  const tests = argumentsOf(rule, "and") || [],
-    { starts_with: start, ends_with: end, in: middle, "==": all } = Object.assign({}, ...tests);
-  const attribute = (start || end || all)?.[0]?.var,
-    value = all ? all[1] : `${start?.[1] ?? ""}*${middle ? `${middle[0]}*` : ""}${end?.[1] ?? ""}`;
-  const row = { attribute, operator: "matches", value };
-  return fits("list", [attribute, value]) && same(ruleOf(row), rule) ? row : null;
-};
-
-/**
- * For each operator: the type of its value, and a function that builds its rule from an attribute
- * and a value.
- * @type {Record<string, [string, (a: any, v: any) => any]>}
- */
-export const OPERATORS = {
-  is: ["string", (a, v) => ({ "==": [a, v] })],
-  "is not": ["string", (a, v) => ({ "!=": [a, v] })],
-  "is one of": ["list", (a, v) => ({ in: [a, v] })],
-  "is none of": ["list", (a, v) => ({ "!": { in: [a, v] } })],
-  contains: ["string", (a, v) => ({ in: [v, a] })],
-  "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
-  "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
-  matches: ["pattern", patternRule],
-  // ISO dates sort as text. The bound excludes a missing attribute, which is "null" in Python.
-  "date before": ["date", (a, v) => ({ "<": [a, v] })],
-  "date from": ["date", (a, v) => ({ "<=": [v, a, "9999"] })],
-  "is true": ["none", (a) => ({ "==": [a, true] })],
-  "is false": ["none", (a) => ({ "==": [a, false] })],
-  "in segment": ["segment", (_, v) => ({ $ref: v })],
-  "not in segment": ["segment", (_, v) => ({ "!": { $ref: v } })],
-};
-for (const [sign, name] of [
-  ["=", "=="],
-  ["≥", ">="],
-  [">", ">"],
-  ["≤", "<="],
-  ["<", "<"],
-])
-  OPERATORS[`number ${sign}`] = ["number", (a, v) => ({ [name]: [a, v] })];
-for (const [sign, name] of [
-  ["=", "="],
-  ["≥", ">="],
-  ["<", "<"],
-])
-  OPERATORS[`version ${sign}`] = ["string", (a, v) => ({ sem_ver: [a, name, v] })];
-
-/** @type {(row: Row) => any} */
-const ruleOf = (row) => OPERATORS[row.operator][1]({ var: row.attribute }, row.value);
-/** @type {(type: string, v: any) => boolean} */
-const fits = (type, v) =>
-  type === "list"
-    ? Array.isArray(v) && v.every((x) => typeof x === "string")
-    : type === "date"
-      ? typeof v === "string" && /^(\d{4}-\d\d-\d\d)?$/.test(v)
-      : type === "none" || typeof v === (type === "segment" ? "string" : type);
-
-/**
- * Converts a rule to a row. Returns null unless the row converts back to exactly the same rule.
- * @type {(rule: any) => Row | null}
- */
-const rowOf = (rule) => {
-  if (!rule || rule.and) return patternRow(rule);
-  /** @type {any[]} */
-  const operands = Object.values(rule["!"] || rule)
-    .slice(0, 1)
-    .flat()
-    .slice(0, 3);
-  const attribute = operands.map((x) => x && x.var).find((x) => typeof x === "string") || "";
-  for (const [operator, [type]] of Object.entries(OPERATORS))
-    for (const value of operands)
-      if (fits(type, value) && same(ruleOf({ attribute, operator, value }), rule))
-        return { attribute, operator, value };
-  return null;
-};
-/**
  * Converts a condition to groups of rows, or null. Groups are joined by "and", their rows by "or".
  * @type {(when: any) => Row[][] | null}
  */
 export const groupsOf = (when) => {
-  const groups = ((!patternRow(when) && argumentsOf(when, "and")) || [when]).map((x) =>
-    (argumentsOf(x, "or") || [x]).map(rowOf),
-  );
+  /** @type {(rule: any, joiner: string) => any[]} */
+  const partsOf = (rule, joiner) => (!rowOf(rule) && argumentsOf(rule, joiner)) || [rule];
+  const groups = partsOf(when, "and").map((x) => partsOf(x, "or").map(rowOf));
   return groups.length && groups.every((x) => x.length && x.every(Boolean))
     ? /** @type {Row[][]} */ (groups)
     : null;
@@ -387,7 +312,7 @@ export const describeCondition = (when) => {
         .map((x) =>
           [
             x.attribute,
-            x.operator.replace(/^(number|version) /, ""),
+            x.operator.replace(/^(number|version) (.*)/, "$2 $1"),
             OPERATORS[x.operator][0] === "none" ? "" : [x.value].flat().join(", "),
           ]
             .join(" ")

@@ -113,7 +113,15 @@ async function create(project, store, names, environment) {
       : "The name that your code uses, such as new-checkout",
   );
   const where = select("", labelled(project, names), environment),
-    kind = select("", Object.keys(KINDS), "");
+    kind = select("", Object.keys(KINDS), "", () => offer()),
+    off = select("", [], "");
+  const offer = () =>
+    off.replaceChildren(
+      ...Object.keys(KINDS[kind.value])
+        .reverse()
+        .map((x) => new Option(x)),
+    );
+  offer();
   let about = {};
   const done = await dialog({
     title: "New flag",
@@ -121,6 +129,7 @@ async function create(project, store, names, environment) {
     body: [
       nameField,
       h("div", { class: "fields" }, field("Environment", where), field("Variants", kind)),
+      field("Off variant", off, "Everybody gets it while the flag is switched off."),
       aboutFields(
         () => about,
         (fields) => (about = JSON.parse(JSON.stringify({ ...about, ...fields }))),
@@ -135,7 +144,8 @@ async function create(project, store, names, environment) {
       );
       if (exists) nameField.refuse(`${full()} exists in ${where.value} already.`);
       const variants = KINDS[kind.value],
-        value = { state: "ENABLED", variants, defaultVariant: Object.keys(variants)[1], ...about };
+        value = { state: "ENABLED", variants, defaultVariant: off.value, ...about };
+      if (variants[off.value] !== false) value.metadata = { ...value.metadata, offVariant: off.value };
       return orStay(
         publishNow(
           [store.item(full(), where.value, { type: "json", value })],
@@ -361,12 +371,23 @@ export async function flags(view) {
     );
   const remove = (some, x) =>
     review({ items: some.map((name) => store.item(name, x, null)), verb: "Delete" });
+  const removeEverywhere = (chosen) => {
+    const items = chosen.flatMap((name) =>
+      names.filter((x) => store.own(name, x)).map((x) => store.item(name, x, null)),
+    );
+    const last = chosen.map((x) => usage.get(x)?.last || "").sort().pop();
+    const use = last ? `, last used ${ago(last)} ago` : "";
+    const what = `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
+    return review({ items, verb: "Delete", what });
+  };
   if (writes)
     list.selectable((chosen) => [
       names.length > 1 &&
         button("Promote…", () => promote({ view, names, shown: grid.shown, flags: chosen })),
       ...[false, true].map((on) => switcher(chosen, on)),
       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
+      names.length > 1 && names.every((x) => grid.shown.includes(x)) &&
+        button("Remove everywhere…", async () => (await removeEverywhere(chosen)) && list.select()),
     ]);
   grid.filters.after(pickers);
   list.node.classList.add("tall");

@@ -243,12 +243,25 @@ static bool encode(struct run *r, const struct fval *v, struct span *out)
     return room != NULL;
 }
 
+struct span flag_targeting_key(const struct fval *values, char digits[NUMBER_TEXT_MAX])
+{
+    const struct fval_member *key = fval_find_member(values, SPAN("targetingKey"));
+    uint64_t unused;
+    if (!key || key->value.type != FVAL_NUMBER)
+        return key ? fval_span(&key->value) : SPAN_NONE;
+    double n = key->value.number;
+    if (n > -0x1p53 && n < 0x1p53)
+        return n == (double)(int64_t)n ? span_of(digits, number_text((double)(int64_t)n, digits)) : SPAN_NONE;
+    /* A double has lost the last digits of such an ID, but its JSON has them. */
+    struct span magnitude = span_from(key->raw, key->raw.len && n < 0);
+    return magnitude.len && number_digits(magnitude, &unused) == magnitude.len ? key->raw : SPAN_NONE;
+}
+
 /* By the targeting key, and the flag's own: so each flag deals users anew. */
-static void by_targeting_key(const struct run *r, const struct hashing *h, struct span *seed,
+static void by_targeting_key(struct run *r, const struct hashing *h, struct span *seed,
                              struct span *value)
 {
-    const struct fval *key = fval_find(r->values, SPAN("targetingKey"));
-    struct span text = key ? fval_span(key) : SPAN_NONE;
+    struct span text = flag_targeting_key(r->values, r->key_digits);
     if (!text.len)
         return;
     *seed = h->seed;

@@ -509,12 +509,6 @@ static const char *run_within(struct run *r, const struct flag *f, const struct 
                : "the targeting rule exceeds the limit of 100,000 steps; simplify it";
 }
 
-static struct span targeting_key(const struct flag_context *c)
-{
-    const struct fval *key = fval_find(c->values, SPAN("targetingKey"));
-    return key ? fval_span(key) : SPAN_NONE;
-}
-
 static struct span chosen_name(const struct fval *v)
 {
     return v->type == FVAL_TRUE    ? SPAN("true")
@@ -567,7 +561,7 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
         fail(f, FLAG_GENERAL, failure, out);
         return;
     }
-    if (r.needs_key && !targeting_key(c).len) {
+    if (r.needs_key && !flag_targeting_key(c->values, r.key_digits).len) {
         fail(f, FLAG_NO_TARGETING_KEY, FLAG_NO_KEY_DETAIL, out);
         return;
     }
@@ -589,7 +583,8 @@ static void by_rule(const struct flag *f, const struct flag_context *c, struct f
 static void by_shorthand(const struct flag *f, const struct flag_context *c,
                          struct flag_result *out)
 {
-    struct span user = targeting_key(c);
+    char digits[NUMBER_TEXT_MAX];
+    struct span user = flag_targeting_key(c->values, digits);
     int on = find_variant(f, SPAN("on"));
     if (f->everybody) {
         tell(c, "the flag is enabled for everybody");
@@ -602,6 +597,11 @@ static void by_shorthand(const struct flag *f, const struct flag_context *c,
             give(f, on, FLAG_TARGETED, out);
             return;
         }
+    if (f->percentage == 100) {
+        tell(c, "100%% is everybody");
+        give(f, on, FLAG_SPLIT, out);
+        return;
+    }
     if (f->percentage > 0 && !user.len) {
         fail(f, FLAG_NO_TARGETING_KEY, FLAG_NO_KEY_DETAIL, out);
         return;

@@ -52,6 +52,8 @@ struct hashing {
     struct span seed, salt;
 };
 
+/* Returns the context's targetingKey if it is a string, or its digits if it is an integer. */
+struct span flag_targeting_key(const struct fval *values, char digits[NUMBER_TEXT_MAX]);
 bool flag_bucketing_is_flagd(enum flag_bucketing how);
 /* The second half of flag_bucket. Below the bucketing's modulus, it never falls as `hash` rises. */
 double flag_bucket_of_hash(enum flag_bucketing how, uint64_t hash, double total);
@@ -88,6 +90,7 @@ struct run {
     struct prng *random;
     struct fval_member own_members[2];
     struct fval own_object;
+    char key_digits[NUMBER_TEXT_MAX]; /* for flag_targeting_key */
     bool split;        /* a fractional took part */
     bool needs_key;    /* the rule read $flagd.needsTargetingKey; see core/flagset/document.c */
     bool scratch_full; /* the rule ran out of memory, rather than steps */

@@ -137,7 +137,8 @@ static const struct expr *by_shorthand(struct compiler *c)
     if (f->everybody)
         return result(c, on, FLAG_SPLIT);
     const struct expr *others =
-        f->percentage > 0
+        f->percentage == 100 ? result(c, on, FLAG_SPLIT)
+        : f->percentage > 0
             ? expr_if(a, EXPRS(expr_has_targeting_key(a),
                                split_by_percentage(a, f, result(c, on, FLAG_SPLIT),
                                                    result(c, f->first, FLAG_SPLIT)),
@@ -151,8 +152,9 @@ static const struct expr *by_shorthand(struct compiler *c)
             users[list.n++] = f->users->items[i];
     if (!list.n)
         return others;
-    return expr_if(a, EXPRS(expr_call(a, "one_of", TYPE_BOOLEAN,
-                                      EXPRS(expr_targeting_key(a), expr_bare(a, list))),
+    const struct expr *listed =
+        expr_call(a, "one_of", TYPE_BOOLEAN, EXPRS(expr_targeting_key(a), expr_bare(a, list)));
+    return expr_if(a, EXPRS(expr_and(a, EXPRS(expr_has_targeting_key(a), listed)),
                             result(c, on, FLAG_TARGETED), others));
 }
 

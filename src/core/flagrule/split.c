@@ -106,7 +106,7 @@ static const struct expr *split(struct arena *a, const struct shares *s, bool se
                           expr_bare(a, bounds), expr_new(a, "", types, s->branches, s->n)));
 }
 
-const struct expr *expr_targeting_key(struct arena *a)
+static const struct expr *key_variable(struct arena *a)
 {
     static const struct fval name = { .type = FVAL_TEXT,
                                       .n = sizeof("targetingKey") - 1,
@@ -114,10 +114,17 @@ const struct expr *expr_targeting_key(struct arena *a)
     return expr_var(a, &name, 1, NULL);
 }
 
+const struct expr *expr_targeting_key(struct arena *a)
+{
+    return expr_call(a, "cat", TYPE_STRING, EXPRS(key_variable(a)));
+}
+
+/* An SDK gives up at the text of a fraction or of a long integer, so the server decides those. */
 const struct expr *expr_has_targeting_key(struct arena *a)
 {
-    const struct expr *key = expr_targeting_key(a);
-    return expr_and(a, EXPRS(key, expr_has_type(a, key, TYPE_STRING)));
+    const struct expr *key = key_variable(a);
+    return expr_if(a, EXPRS(expr_has_type(a, key, TYPE_STRING), key,
+                            expr_has_type(a, key, TYPE_NUMBER), expr_targeting_key(a), &expr_false));
 }
 
 const struct expr *split_by_percentage(struct arena *a, const struct flag *flag,

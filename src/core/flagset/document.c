@@ -126,7 +126,7 @@ static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_
 {
     const struct fval *needs = fval_find(def, SPAN("prerequisites"));
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
-    bool share = percentage_of(def) > 0;
+    bool share = percentage_of(def) > 0 && percentage_of(def) < 100;
     if (flagset_is_killed(def)) /* It is sent without its rules. */
         return true;
     if ((needs && needs->n) || (targeting && is_ours(targeting, s, 0)))
@@ -149,6 +149,10 @@ static void share_write(const struct fval *def, bool merged, struct buf *out)
     int weight = (int)exact + (exact > (int)exact);
     if (weight == 0) {
         buf_text(out, "null");
+        return;
+    }
+    if (percentage_of(def) == 100) { /* A split would need a targeting key. */
+        buf_text(out, "{\"if\":[true,\"on\",null]}");
         return;
     }
     bool has_default =
@@ -182,7 +186,7 @@ static void shorthand_write(const struct fval *def, bool merged, struct buf *out
         return;
     }
     buf_text(out, "{\"if\":[{\"in\":[{\"var\":\"targetingKey\"},");
-    buf_span(out, users->raw);
+    flagset_write_users(&users->value, out);
     buf_text(out, "]},\"on\",");
     share_write(def, merged, out);
     buf_text(out, "]}");

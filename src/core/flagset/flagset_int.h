@@ -98,5 +98,8 @@ const struct fval *flagset_arguments(const struct fval *rule, const char *name);
 /* Appends the rule `text` as JSONLogic. Returns what is wrong with it, or NULL. */
 const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
                                struct buf *out);
-/* Returns a single comparison in such words, or NULL. */
-const char *flagset_describe_rule(const struct fval *rule, struct arena *arena);
+/* Returns the text from which exactly this JSONLogic is generated, or an empty span. */
+struct span flagset_describe_rule(const struct fval *rule, struct span project, struct arena *arena);
+bool flagset_rule_is_wrong(const struct fval *condition, struct arena *arena);
+/* Appends a list of user IDs for "in", in which each integer is both a string and a number. */
+void flagset_write_users(const struct fval *users, struct buf *out);

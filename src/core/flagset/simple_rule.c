@@ -1,26 +1,30 @@
-/* Translates between simple rules such as "country in DE,AT and plan = pro" and JSONLogic. It uses
- * only operations that flagd's providers know too. */
-#include "core/flagset/simple_rule.h"
+/* Translates simple rules such as "country in DE,AT and age < 18" into JSONLogic.
+ *
+ * It uses only operations that flagd's providers and the SDKs evaluate by themselves. Those convert
+ * their operands: a missing attribute is 0, and true is 1. A comparison that would hold for such a
+ * value gets guards, as {"and": [GUARD, ..., COMPARISON]}.
+ *
+ * web/flag_rules.js generates the same conditions, and a test compares the two. */
 #include "base/format.h"
-#include "base/number.h"
 #include "base/text.h"
 #include "base/time.h"
-#include "core/flagset/flagset_int.h"
-#include "wire/jdoc/jdoc.h"
+#include "core/flagset/simple_rule_int.h"
 
-/* A word comes before the words that it starts with. */
-static const struct comparison {
-    const char *word, *operation;
-} comparisons[] = { { "!=", "!=" },
-                    { "<=", "<=" },
-                    { ">=", ">=" },
-                    { "<", "<" },
-                    { ">", ">" },
-                    { "=", "==" },
-                    { "in ", "in" },
-                    { "starts-with ", "starts_with" },
-                    { "ends-with ", "ends_with" },
-                    { 0 } };
+static const char SYNTAX[] =
+    "write it like 'country in DE,AT and age >= 18', with =, !=, in, not in, starts-with, "
+    "ends-with, contains, <, <=, >, >= or segment NAME. Put a value with spaces or signs in double "
+    "quotes. For \"or\", give several rules";
+
+/* One comparison while it is translated. Each function returns what is wrong with it, or NULL. */
+struct condition {
+    struct arena *arena;
+    struct span var; /* the JSONLogic that reads the attribute */
+    const char *word;
+    struct span value;
+    struct buf *out;
+};
+
+/* ---- words ---- */
 
 static struct span trimmed(struct span s)
 {
@@ -31,15 +35,29 @@ static struct span trimmed(struct span s)
     return s;
 }
 
+static bool take(struct span *s, const char *word)
+{
+    bool found = span_starts(*s, span_text(word));
+    *s = found ? trimmed(span_from(*s, strlen(word))) : *s;
+    return found;
+}
+
+/* Returns the length of the double-quoted text that starts at `at`, or else 1. */
+static size_t token_length(struct span s, size_t at)
+{
+    size_t end = at + 1;
+    while (s.data[at] == '"' && end < s.len && s.data[end++] != '"')
+        end += s.data[end - 1] == '\\' && end < s.len;
+    return end - at;
+}
+
 /* Takes the text before the first separator outside of double quotes. After the last part,
  * s->data is NULL. */
 static struct span cut(struct span *s, struct span separator)
 {
-    struct span part = *s;
-    bool quoted = false;
-    for (part.len = 0;
-         part.len < s->len && (quoted || !span_starts(span_from(*s, part.len), separator));)
-        quoted ^= s->data[part.len++] == '"';
+    struct span part = span_of(s->data, 0);
+    while (part.len < s->len && !span_starts(span_from(*s, part.len), separator))
+        part.len += token_length(*s, part.len);
     *s = part.len < s->len ? span_from(*s, part.len + separator.len) : SPAN_NONE;
     return trimmed(part);
 }
@@ -52,143 +70,342 @@ static size_t length_before(struct span s, const char *stops)
     return n;
 }
 
-/* Returns the value as JSON, or an empty span if it looks like syntax that these rules lack. */
-static struct span value_of(struct span s, bool typed, struct arena *arena)
+static bool is_digits(struct span s)
+{
+    for (size_t i = 0; i < s.len; i++)
+        if (s.data[i] < '0' || s.data[i] > '9')
+            return false;
+    return s.len > 0;
+}
+
+bool simple_rule_is_integer(struct span s)
+{
+    s = span_from(s, span_starts(s, SPAN("-")));
+    return is_digits(s) && (s.len == 1 || s.data[0] != '0');
+}
+
+bool simple_rule_is_long(struct span s)
+{
+    struct span digits = span_from(s, span_starts(s, SPAN("-"))), most = SPAN("9007199254740991");
+    return simple_rule_is_integer(s) &&
+           (digits.len == most.len ? span_compare(digits, most) > 0 : digits.len > most.len);
+}
+
+bool simple_rule_is_ambiguous(struct span s)
+{
+    return is_digits(span_cut(&s, '.')) && is_digits(s);
+}
+
+static bool read_as(struct span s, enum fval_type type, struct arena *arena, struct fval *out)
 {
     char why[FLAG_WHY_MAX];
+    return fval_read(s, arena, out, why) == ERR_OK && out->type == type;
+}
+
+/* Returns a word or a double-quoted text as a JSON string, or else an empty span. */
+static struct span text_of(struct span s, struct arena *arena)
+{
     struct fval v;
     struct buf b;
-    if (fval_read(s, arena, &v, why) == ERR_OK &&
-        (v.type == FVAL_TEXT || (typed && v.type != FVAL_NULL && v.type < FVAL_TEXT)))
-        return s;
-    if (!s.len || length_before(s, " \t\n,=<>&|()[]*\"'") < s.len)
-        return SPAN_NONE;
     buf_open(&b, arena->alloc);
-    jdoc_write_text(s, &b);
+    if (read_as(s, FVAL_TEXT, arena, &v))
+        jdoc_write_text(fval_span(&v), &b);
+    else if (s.len && length_before(s, RULE_SIGNS) == s.len)
+        jdoc_write_text(s, &b);
     return arena_take(arena, &b);
 }
 
-/* "in" tells 7 from "7", and a context may have either, so the list gets both. */
-static struct span list_of(struct span s, struct arena *arena)
+/* Appends JSON in which @ stands for the attribute, and ' for a double quote. */
+static void put(const struct condition *c, const char *json)
 {
+    for (; *json; json++)
+        if (*json == '@')
+            buf_span(c->out, c->var);
+        else
+            buf_u8(c->out, *json == '\'' ? '"' : (uint8_t)*json);
+}
+
+static void put_comparison(const struct condition *c, const char *operation, struct span value)
+{
+    buf_format(c->out, "{\"%s\":[%.*s,%.*s]}", operation, SPAN_ARG(c->var), SPAN_ARG(value));
+}
+
+static bool is_word(const struct condition *c, const char *words)
+{
+    for (struct span rest = span_text(words); rest.len;)
+        if (span_is(span_cut(&rest, ','), c->word))
+            return true;
+    return false;
+}
+
+static const char *refuse_ambiguous(const struct condition *c, struct span value)
+{
+    return arena_format(c->arena,
+                        "%.*s may be a number or a version; write 'number %.*s' or 'version %.*s'%s",
+                        SPAN_ARG(value), SPAN_ARG(value), SPAN_ARG(value),
+                        is_word(c, "<,<=,>,>=") ? "" : " after = or !=, or \"quote\" it as text");
+}
+
+static const char LONG_INTEGER[] =
+    "integers above 2^53 are rounded; send such IDs as strings, and put them in double quotes here";
+
+/* ---- text ---- */
+
+#define IS_TEXT "{'starts_with':[@,'']}"
+
+/* A value is listed with each form in which an application may send it, as in "42", 42. */
+struct forms {
+    struct span list;
+    uint32_t n_values, n_numbers, n_booleans;
+};
+
+static const char *list_forms(const struct condition *c, struct forms *out)
+{
+    const char *refusal = NULL;
     struct buf b;
-    bool valid = true;
-    buf_open(&b, arena->alloc);
-    while (s.data && valid) {
-        struct span item = cut(&s, SPAN(",")), text = value_of(item, false, arena);
-        valid = text.len;
+    buf_open(&b, c->arena->alloc);
+    for (struct span rest = c->value; rest.data && !refusal; out->n_values++) {
+        struct span item = cut(&rest, SPAN(",")), text = text_of(item, c->arena);
+        bool number = simple_rule_is_integer(item) && !span_is(item, "-0");
+        bool boolean = span_is(item, "true") || span_is(item, "false");
+        if (!text.len || (rest.data && !is_word(c, "in,not in")))
+            refusal = SYNTAX;
+        else if (simple_rule_is_ambiguous(span_from(item, item.data[0] == '-')))
+            refusal = refuse_ambiguous(c, item);
+        else if (simple_rule_is_long(item))
+            refusal = LONG_INTEGER;
         buf_format(&b, "%c%.*s", b.len ? ',' : '[', SPAN_ARG(text));
-        if (!span_equal(value_of(item, true, arena), text))
+        if (number || boolean)
             buf_format(&b, ",%.*s", SPAN_ARG(item));
+        out->n_numbers += number;
+        out->n_booleans += boolean;
     }
     buf_u8(&b, ']');
-    struct span list = arena_take(arena, &b);
-    return valid ? list : SPAN_NONE;
+    out->list = arena_take(c->arena, &b);
+    return refusal;
+}
+
+/* True if "==" may convert this JSON string to a number. */
+static bool looks_numeric(struct span json)
+{
+    for (size_t i = 1; i + 1 < json.len; i++)
+        if (!strchr(" +-.0123456789eE", json.data[i]))
+            return false;
+    return json.data[1] != 'e' && json.data[1] != 'E';
+}
+
+static const char *compare_equal(struct condition *c)
+{
+    struct forms f = { 0 };
+    const char *refusal = list_forms(c, &f);
+    if (refusal)
+        return refusal;
+    bool negated = is_word(c, "!=,not in");
+    struct span only = span_of(f.list.data + 1, f.list.len - 2);
+    if (negated && f.n_booleans == 1 && f.n_values == 1) { /* "yes" is neither true nor false. */
+        put(c, span_is(c->value, "true") ? "{'in':[@,['false',false]]}" : "{'in':[@,['true',true]]}");
+    } else if (negated) {
+        put(c, f.n_numbers ? "{'and':[{'or':[" IS_TEXT ",{'<':[@,0]},{'<':[0,@,1]},{'>':[@,1]},"
+                             "{'in':[@,[0,1]]}]},{'!':"
+                           : "{'and':[" IS_TEXT ",{'!':");
+        put_comparison(c, "in", f.list);
+        put(c, "}]}");
+    } else if (is_word(c, "=") && !f.n_booleans && !looks_numeric(only)) {
+        put_comparison(c, "==", only);
+    } else {
+        put_comparison(c, "in", f.list);
+    }
+    return NULL;
+}
+
+static const char *compare_part(struct condition *c)
+{
+    struct span text = text_of(c->value, c->arena);
+    if (is_word(c, "contains"))
+        buf_format(c->out, "{\"in\":[%.*s,%.*s]}", SPAN_ARG(text), SPAN_ARG(c->var));
+    else
+        put_comparison(c, is_word(c, "starts-with") ? "starts_with" : "ends_with", text);
+    return text.len ? NULL : SYNTAX;
+}
+
+/* ---- numbers and versions ---- */
+
+static bool holds(const struct condition *c, double a, double b)
+{
+    return is_word(c, a < b ? "<,<=,!=" : a > b ? ">,>=,!=" : "=,<=,>=");
+}
+
+/* Null, "" and false count as 0, and true as 1, but their text has no digit. Only a value that
+ * counts as 0 or 1 is converted to text, because the SDKs ask the server for that of a fraction. */
+static const char *compare_numbers(struct condition *c)
+{
+    struct fval v;
+    if (!read_as(c->value, FVAL_NUMBER, c->arena, &v))
+        return "the value is not a number";
+    if (v.number >= 0x1p53 || v.number <= -0x1p53)
+        return LONG_INTEGER;
+    /* A bare comparison with 17.4 is what simple_rule_fix.c takes for a guessed type. */
+    bool fraction = v.number > 0 && v.number != (double)(int64_t)v.number;
+    bool zero = fraction || holds(c, 0, v.number), one = holds(c, 1, v.number);
+    put(c, zero || one ? "{'and':[" : "");
+    put(c, zero ? "{'or':[{'<':[@,0]},{'>':[@,0]},{'in':['0',{'cat':[@]}]}]}," : "");
+    put(c, one ? "{'or':[{'<':[@,1]},{'>':[@,1]},{'in':['1',{'cat':[@]}]}]}," : "");
+    if (is_word(c, "!=")) { /* "!=" would hold for text that is no number. */
+        put(c, "{'or':[");
+        put_comparison(c, "<", c->value);
+        put(c, ",");
+        put_comparison(c, ">", c->value);
+        put(c, "]}");
+    } else {
+        put_comparison(c, is_word(c, "=") ? "==" : c->word, c->value);
+    }
+    put(c, zero || one ? "]}" : "");
+    return NULL;
+}
+
+/* A version that looks like a number is stored with three parts, so that its type is evident. */
+static const char *compare_versions(struct condition *c)
+{
+    const char *padding = is_digits(c->value) ? ".0.0" : simple_rule_is_ambiguous(c->value) ? ".0" : "";
+    struct span text = text_of(ARENA_JOIN(c->arena, c->value, span_text(padding)), c->arena);
+    struct span json = arena_format_span(c->arena, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}",
+                                         SPAN_ARG(c->var), c->word, SPAN_ARG(text));
+    char why[FLAG_WHY_MAX];
+    struct fval rule;
+    buf_span(c->out, json);
+    if (read_as(json, FVAL_OBJECT, c->arena, &rule) && !span_starts(c->value, SPAN("\"")) &&
+        rule_validate(&rule, BUCKET_FLAGD2, c->arena, why) == ERR_OK)
+        return NULL;
+    return "compare with a number such as 18, a version such as 2.1.0, or a date such as "
+           "2030-01-31 or 2030-01-31T12:00:00Z, without quotes";
+}
+
+/* ---- dates and times ---- */
+
+/* Appends the time as the shortest ISO 8601 text, which sorts before all longer ones. */
+static void put_time(const struct condition *c, int64_t ms)
+{
+    static const int64_t ms_in_2000_years = 5 * INT64_C(146097) * 86400000;
+    char text[RFC3339_BYTES];
+    rfc3339_format(ms < 0 ? ms + ms_in_2000_years : ms, text);
+    text[0] = (char)(ms < 0 ? text[0] - 2 : text[0]);
+    buf_format(c->out, "\"%.*s\"", ms % 60000 ? 19 : ms % 86400000 ? 16 : 10, text);
+}
+
+/* flagd has no operation on times, but times with the same offset sort as text. So the bound is
+ * written once for each offset in use, and last for UTC. A date stands for its whole day in UTC,
+ * and a time for its whole second. */
+static const char *compare_times(struct condition *c)
+{
+    static const int16_t offset_minutes[] = {
+        -720, -660, -600, -570, -540, -480, -420, -360, -300, -240, -210, -180, -150, -120,
+        -60,  60,   120,  180,  210,  240,  270,  300,  330,  345,  360,  390,  420,  480,
+        525,  540,  570,  600,  630,  660,  720,  765,  780,  825,  840,
+    };
+    struct span s = c->value;
+    bool day = s.len == 10;
+    int64_t ms;
+    if (day)
+        s = ARENA_JOIN(c->arena, s, SPAN("T00:00:00Z"));
+    else if (s.len > 16 && s.data[16] != ':')
+        s = ARENA_JOIN(c->arena, span_of(s.data, 16), SPAN(":00"), span_from(s, 16));
+    if (!flag_rule_time_read(s, &ms) || span_contains(s, SPAN(".")) || s.data[0] == '0' ||
+        span_starts(s, SPAN("9999")))
+        return "write a date like 2030-01-31, or a time with its offset like 2030-01-31T12:00:00Z";
+    if (!is_word(c, "<,<=,>,>="))
+        return "dates are compared with <, <=, > or >=";
+    ms += !is_word(c, ">,<=") ? 0 : day ? 86400000 : 1000;
+    put(c, "{'and':[" IS_TEXT ",{'in':['-',@]},{'>':[@,'0']},{'<':[@,':']},");
+    put(c, c->word[0] == '<' ? "{'<':[@,{'if':[" : "{'>=':[@,{'if':[");
+    for (size_t i = 0; i < sizeof(offset_minutes) / sizeof(offset_minutes[0]); i++) {
+        int offset = offset_minutes[i], size = offset < 0 ? -offset : offset;
+        put(c, "{'ends_with':[@,");
+        buf_format(c->out, "\"%c%02d:%02d\"]},", offset < 0 ? '-' : '+', size / 60, size % 60);
+        put_time(c, ms + offset * INT64_C(60000));
+        put(c, ",");
+    }
+    put_time(c, ms);
+    put(c, "]}]}]}");
+    return NULL;
+}
+
+/* ---- rules ---- */
+
+/* The type comes from the rule's own word for it, or else from the value. */
+static const char *compare(struct condition *c)
+{
+    struct fval v;
+    if (is_word(c, "starts-with,ends-with,contains"))
+        return compare_part(c);
+    if (is_word(c, "in,not in"))
+        return compare_equal(c);
+    if (take(&c->value, "number "))
+        return compare_numbers(c);
+    if (take(&c->value, "version "))
+        return compare_versions(c);
+    if (take(&c->value, "date "))
+        return compare_times(c);
+    if (is_word(c, "=,!="))
+        return compare_equal(c);
+    if (simple_rule_is_ambiguous(c->value))
+        return refuse_ambiguous(c, c->value);
+    if (read_as(c->value, FVAL_NUMBER, c->arena, &v))
+        return compare_numbers(c);
+    bool dated = c->value.len > 4 && is_digits(span_of(c->value.data, 4)) && c->value.data[4] == '-';
+    return dated ? compare_times(c) : compare_versions(c);
 }
 
 static bool parse_segment(struct span s, struct span project, struct arena *arena, struct buf *out)
 {
-    bool negated = span_starts(s, SPAN("not "));
-    s = trimmed(span_from(s, negated ? 4 : 0));
-    if (!span_starts(s, SPAN("segment ")))
+    bool negated = take(&s, "not ");
+    if (!take(&s, "segment "))
         return false;
-    s = trimmed(span_from(s, 8));
-    struct span name = value_of(s, false, arena), prefix = ARENA_JOIN(arena, project, SPAN("."));
+    struct span name = text_of(s, arena), prefix = ARENA_JOIN(arena, project, SPAN("."));
     if (!name.len)
         return false;
     if (project.len && s.data[0] != '"' && !span_starts(s, prefix))
-        name = value_of(ARENA_JOIN(arena, prefix, s), false, arena);
-    buf_format(out, negated ? "{\"!\":[{\"$ref\":%.*s}]}" : "{\"$ref\":%.*s}", SPAN_ARG(name));
+        name = text_of(ARENA_JOIN(arena, prefix, s), arena);
+    buf_format(out, negated ? "{\"!\":{\"$ref\":%.*s}}" : "{\"$ref\":%.*s}", SPAN_ARG(name));
     return true;
 }
 
-static bool parse_condition(struct span s, struct span project, struct arena *arena,
-                            struct buf *out)
+static const char *parse_condition(struct span s, struct span project, struct arena *arena,
+                                   struct buf *out)
 {
+    /* A word comes before the words that it starts with. */
+    static const char *const words[] = { "!=", "<=",     ">=",          "<",         ">",       "=",
+                                         "in", "not in", "starts-with", "ends-with", "contains" };
     if (parse_segment(s, project, arena, out))
-        return true;
-    const struct comparison *c = comparisons;
-    struct span name = span_of(s.data, length_before(s, " !=<>"));
-    s = trimmed(span_from(s, name.len));
+        return NULL;
+    size_t len = span_starts(s, SPAN("\"")) ? token_length(s, 0) : length_before(s, " !=<>");
+    struct span name = text_of(span_of(s.data, len), arena);
+    s = trimmed(span_from(s, len));
     s = span_from(s, span_starts(s, SPAN("==")));
-    while (c->word && !span_starts(s, span_text(c->word)))
-        c++;
-    struct span attribute = value_of(name, false, arena);
-    if (!c->word || !attribute.len)
-        return false;
-    s = trimmed(span_from(s, strlen(c->word)));
-    int64_t ms;
-    bool ordered = strchr("<>", c->word[0]), from = strcmp(c->word, ">=") == 0;
-    bool dated = ordered && rfc3339_parse(ARENA_JOIN(arena, s, SPAN("T00:00:00Z")), &ms);
-    /* As a number, version 2.10 would be 2.1. */
-    bool typed = strchr("<>!=", c->word[0]) && !span_contains(name, SPAN("ersion"));
-    struct span var = ARENA_JOIN(arena, SPAN("{\"var\":"), attribute, SPAN("}"));
-    struct span value = c->word[0] == 'i' ? list_of(s, arena) : value_of(s, typed, arena);
-    if (dated && from) /* Python's provider compares a missing attribute as the text "null". */
-        buf_format(out, "{\"<=\":[%.*s,%.*s,\"9999\"]}", SPAN_ARG(value), SPAN_ARG(var));
-    else if (ordered && !dated && span_starts(value, SPAN("\"")))
-        buf_format(out, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}", SPAN_ARG(var), c->word,
-                   SPAN_ARG(value));
-    else
-        buf_format(out, "{\"%s\":[%.*s,%.*s]}", c->operation, SPAN_ARG(var), SPAN_ARG(value));
-    return value.len && (!dated || from || strcmp(c->word, "<") == 0);
+    for (size_t i = 0; name.len > 2 && i < sizeof(words) / sizeof(words[0]); i++)
+        if (take(&s, arena_format(arena, words[i][0] >= 'a' ? "%s " : "%s", words[i])))
+            return compare(&(struct condition){
+                arena, ARENA_JOIN(arena, SPAN("{\"var\":"), name, SPAN("}")), words[i], s, out });
+    return SYNTAX;
 }
 
 const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
                                struct buf *out)
 {
-    char why[FLAG_WHY_MAX];
-    struct fval rule;
+    const char *refusal = NULL;
     struct buf b;
     size_t n = 0;
-    bool valid = true;
     buf_open(&b, arena->alloc);
-    for (struct span rest = text; rest.data && valid;) {
+    for (struct span rest = text; rest.data && !refusal;) {
         buf_text(&b, n++ ? "," : "");
-        valid = parse_condition(cut(&rest, SPAN(" and ")), project, arena, &b);
+        refusal = parse_condition(cut(&rest, SPAN(" and ")), project, arena, &b);
+        if (out->len + b.len > FLAG_BYTES_MAX)
+            refusal = "the rules exceed the 256 KiB of a definition; use fewer";
     }
     struct span json = arena_take(arena, &b);
-    json = n > 1 ? ARENA_JOIN(arena, SPAN("{\"and\":["), json, SPAN("]}")) : json;
-    buf_span(out, json);
-    if (valid && fval_read(json, arena, &rule, why) == ERR_OK &&
-        rule_validate(&rule, BUCKET_FLAGD2, arena, why) == ERR_OK)
-        return NULL;
-    return arena_format(
-        arena,
-        "\"%.*s\" is not a rule such as 'country in DE,AT and plan = pro'. Use =, !=, in, "
-        "starts-with, ends-with, or < <= > >= for numbers and versions (dates: < >=). "
-        "Put a value with spaces or signs in double quotes. For \"or\", give several rules",
-        SPAN_ARG(utf8_truncate(text, 100)));
-}
-
-const char *flagset_describe_rule(const struct fval *rule, struct arena *arena)
-{
-    const struct fval *versions = flagset_arguments(rule, "sem_ver"), *list = versions, *name;
-    const struct comparison *c = comparisons;
-    const struct fval *negated = flagset_arguments(rule, "!");
-    const struct fval *segment = fval_find(negated && negated->n ? negated->items : rule, SPAN("$ref"));
-    struct buf b;
-    if (segment)
-        return arena_format(arena, span_contains(fval_span(segment), SPAN(".")) ? "%ssegment %.*s" : "%ssegment \"%.*s\"", negated ? "not " : "", SPAN_ARG(fval_span(segment)));
-    while (c->word && !(versions ? list->n == 3 && span_is(fval_span(&list->items[1]), c->word)
-                                 : (list = flagset_arguments(rule, c->operation)) && list->n == 2))
-        c++;
-    if (!c->word || !(name = fval_find(list->items, SPAN("var"))) || name->type != FVAL_TEXT)
-        return NULL;
-    const struct fval *last = &list->items[list->n - 1];
-    bool many = last->type == FVAL_LIST;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%.*s %.*s", SPAN_ARG(fval_span(name)), SPAN_ARG(trimmed(span_text(c->word))));
-    for (uint32_t i = 0; i < (many ? last->n : 1); i++) {
-        const struct fval *v = many ? &last->items[i] : last;
-        char number[NUMBER_TEXT_MAX];
-        if (i && v->type == FVAL_NUMBER && v[-1].type == FVAL_TEXT && /* see list_of */
-            span_equal(fval_span(&v[-1]), span_of(number, number_text(v->number, number))))
-            continue;
-        buf_text(&b, i ? ", " : " ");
-        v->type == FVAL_TEXT ? buf_span(&b, fval_span(v)) : fval_write(v, &b);
-    }
-    return arena_take_text(arena, &b);
+    buf_span(out, n > 1 ? ARENA_JOIN(arena, SPAN("{\"and\":["), json, SPAN("]}")) : json);
+    return refusal ? arena_format(arena, "\"%.*s\" is not a rule: %s",
+                                  SPAN_ARG(utf8_truncate(text, 100)), refusal)
+                   : NULL;
 }
 
 const char *flagset_parse_rules(const struct jdoc *texts, struct span project, struct arena *arena,
@@ -211,36 +428,17 @@ const char *flagset_parse_rules(const struct jdoc *texts, struct span project, s
     return refusal;
 }
 
-static struct span describe_all(const struct fval *rule, struct arena *arena)
-{
-    const struct fval *all = flagset_arguments(rule, "and");
-    struct span text = SPAN_NONE;
-    for (uint32_t i = 0; i < (all ? all->n : 1); i++) {
-        const char *one = flagset_describe_rule(all ? &all->items[i] : rule, arena);
-        if (!one)
-            return SPAN_NONE;
-        text = ARENA_JOIN(arena, text, span_text(i ? " and " : ""), span_text(one));
-    }
-    return text;
-}
+/* ---- lists of users ---- */
 
-const struct span *flagset_describe_rules(const struct fval *condition, struct span project,
-                                          struct arena *arena, size_t *n)
+void flagset_write_users(const struct fval *users, struct buf *out)
 {
-    const struct fval *any = flagset_arguments(condition, "or");
-    *n = any ? any->n : 1;
-    struct span *texts = ARENA_ARRAY(arena, struct span, *n + 1);
-    for (size_t i = 0; i < *n; i++) {
-        const struct fval *rule = any ? &any->items[i] : condition;
-        char why[FLAG_WHY_MAX];
-        struct fval again;
-        struct buf b;
-        texts[i] = describe_all(rule, arena);
-        buf_open(&b, arena->alloc);
-        bool valid = texts[i].len && !flagset_parse_rule(texts[i], project, arena, &b);
-        if (fval_read(arena_take(arena, &b), arena, &again, why) != ERR_OK || !valid ||
-            !fval_same(rule, &again))
-            *n = 0;
+    buf_u8(out, '[');
+    for (uint32_t i = 0; users->type == FVAL_LIST && i < users->n; i++) {
+        struct span id = fval_span(&users->items[i]);
+        buf_text(out, i ? "," : "");
+        fval_write(&users->items[i], out);
+        if (simple_rule_is_integer(id) && !simple_rule_is_long(id) && !span_is(id, "-0"))
+            buf_format(out, ",%.*s", SPAN_ARG(id));
     }
-    return texts;
+    buf_u8(out, ']');
 }

@@ -14,3 +14,21 @@ const char *flagset_parse_rules(const struct jdoc *texts, struct span project, s
  * their number. That is 0 for any other condition, such as one that was written by hand. */
 const struct span *flagset_describe_rules(const struct fval *condition, struct span project,
                                           struct arena *arena, size_t *n);
+
+/* A comparison that an earlier release generated, and that does not mean what it spells. */
+struct wrong_rule {
+    struct span attribute, text;
+    struct span correction; /* empty if the attribute's type is not known */
+    struct wrong_rule *next;
+};
+
+/* These return the wrong comparisons of a flag or of an environment's shared segments, and set *out
+ * to that JSON with each correction made. `types` may be NULL, or gives "number" or "version" for
+ * attributes that are compared with a value such as 17.4. */
+const struct wrong_rule *flagset_fix_flag(struct span definition, const struct jdoc *types,
+                                          struct arena *arena, struct span *out);
+const struct wrong_rule *flagset_fix_shared(struct span shared, const struct jdoc *types,
+                                            struct arena *arena, struct span *out);
+
+/* Appends a line for each step of the flag that a simple rule describes, with its types. */
+void flagset_explain_rules(struct span definition, struct arena *arena, struct buf *out);

@@ -103,6 +103,12 @@ static void read_rest(struct plan *p)
         p->percentage = 100 * on / p->total;
 }
 
+/* See flagset_write_users. */
+static bool repeats_user(const struct fval *list, uint32_t i)
+{
+    return i && list->items[i].type == FVAL_NUMBER && list->items[i - 1].type == FVAL_TEXT;
+}
+
 static void read_step(struct plan *p, const struct fval *step, struct buf *users, struct buf *rules,
                       struct arena *arena)
 {
@@ -113,7 +119,8 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
         p->n_others++;
         return;
     }
-    p->n_users += listed ? in->items[1].n : 0;
+    for (uint32_t i = 0; listed && i < in->items[1].n; i++)
+        p->n_users += !repeats_user(&in->items[1], i);
     p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
@@ -180,7 +187,7 @@ static const char *describe_rest(const struct plan *p, struct arena *arena)
     if (p->split && (!p->on.len || p->n_parts > 2))
         return arena_format(arena, "a split of %u variants", p->n_parts);
     if (p->percentage > 0)
-        return p->percentage < 100 ? arena_format(arena, "%.4g%%", p->percentage) : "everyone";
+        return p->percentage < 100 || p->split ? arena_format(arena, "%.4g%%", p->percentage) : "everyone";
     if (p->on.len)
         return NULL;
     return !name.len     ? "fallback in code"
@@ -190,13 +197,13 @@ static const char *describe_rest(const struct plan *p, struct arena *arena)
 
 static void describe_steps(const struct plan *p, struct arena *arena, struct buf *out)
 {
-    const char *rule = p->n_rules == 1 ? flagset_describe_rule(p->rule, arena) : NULL;
+    struct span rule = p->n_rules == 1 ? flagset_describe_rule(p->rule, SPAN_NONE, arena) : SPAN_NONE;
     const char *parts[4] = { describe_rest(p, arena) };
     size_t n = parts[0] != NULL;
     if (p->n_users && p->percentage < 100)
         parts[n++] = counted(p->n_users, "user", arena);
     if (p->n_rules && p->percentage < 100)
-        parts[n++] = rule && strlen(rule) <= WORDS_MAX ? rule : counted(p->n_rules, "rule", arena);
+        parts[n++] = rule.len && rule.len <= WORDS_MAX ? arena_text(arena, rule) : p->n_rules == 1 && flagset_rule_is_wrong(p->rule, arena) ? "1 rule to fix" : counted(p->n_rules, "rule", arena);
     parts[n] = counted(p->n_others, n ? "exception" : "rule", arena);
     n += p->n_others > 0;
     for (size_t i = 0; i < n; i++)
@@ -266,8 +273,8 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
 /* Returns a user's name, or a rule in words. */
 static struct span name_entry(const struct fval *v, struct arena *arena)
 {
-    const char *words = flagset_describe_rule(v, arena);
-    return v->type == FVAL_TEXT ? fval_span(v) : words ? span_text(words) : json_of(v, arena);
+    struct span words = v->type == FVAL_TEXT ? fval_span(v) : flagset_describe_rule(v, SPAN_NONE, arena);
+    return words.len ? words : json_of(v, arena);
 }
 
 const char *flagset_dropped_entries(struct span before, struct span after, bool rules,
@@ -293,7 +300,7 @@ const char *flagset_dropped_entries(struct span before, struct span after, bool 
         map_set(&kept, hash_bytes(name_entry(&new->items[i], arena), 0), &p);
     for (uint32_t i = 0; i < old->n; i += stride) {
         struct span name = name_entry(&old->items[i], arena);
-        if (!map_get(&kept, hash_bytes(name, 0)) && n++ < NAMED_MAX)
+        if (!repeats_user(old, i) && !map_get(&kept, hash_bytes(name, 0)) && n++ < NAMED_MAX)
             names = arena_format(arena, rules ? "%s%s'%.*s'" : "%s%s%.*s", names, n > 1 ? ", " : "",
                                  SPAN_ARG(utf8_truncate(name, WORDS_MAX)));
     }
@@ -331,9 +338,21 @@ static struct span split_for(const struct plan *p, double percentage, struct are
                              SPAN_ARG(quoted(b, arena)), total - weight);
 }
 
+/* True if the split is the one that split_for would make anew, so that nothing is lost with it. */
+static bool is_ordinary_split(const struct plan *p)
+{
+    const struct fval *hash = field(&p->def, "bucketing");
+    return p->split && p->split->n == 2 && p->n_parts == 2 && p->percentage >= 0 &&
+           (!hash || span_starts(fval_span(hash), SPAN("flagd"))) &&
+           span_equal(fval_span(p->split->items[0].items), p->on) &&
+           span_equal(fval_span(p->split->items[1].items), p->off);
+}
+
 /* Returns the result for the remaining users as JSON, or an empty span if it cannot be made. */
 static struct span rest_for(const struct plan *p, double percentage, struct arena *arena)
 {
+    if (percentage == 100 && is_ordinary_split(p)) /* A split would need a targeting key. */
+        return quoted(p->on, arena);
     if (percentage == p->percentage && (p->rest || percentage == 0 || percentage == 100))
         return p->rest ? json_of(p->rest, arena) : SPAN("null");
     if (p->percentage < 0 || (p->split && p->n_parts != 2) || (p->shorthand && !p->fallback.len))
@@ -377,7 +396,14 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
 {
     struct span then = ARENA_JOIN(arena, SPAN(","), quoted(p->on, arena), SPAN(","));
     const char *refusal = NULL;
+    char why[FLAG_WHY_MAX];
+    struct fval list;
     struct buf b;
+    if (users.len && fval_read(users, arena, &list, why) == ERR_OK) {
+        buf_open(&b, arena->alloc);
+        flagset_write_users(&list, &b);
+        users = arena_take(arena, &b);
+    }
     if (u->users || p->shorthand)
         p->users = !users.len ? SPAN_NONE
                               : ARENA_JOIN(arena, SPAN("{\"in\":[{\"var\":\"targetingKey\"},"),
@@ -418,8 +444,7 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
     return NULL;
 }
 
-/* The shorthands hold no rules. They give "on" to nobody without a targeting key, and split users
- * between "on" and the default variant. */
+/* The shorthands hold no rules, and split users between "on" and the default variant. */
 static bool stays_short(const struct plan *p, double percentage)
 {
     return p->shorthand && !p->rules.len && !(p->rest && percentage == 100) &&

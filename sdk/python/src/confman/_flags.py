@@ -110,8 +110,8 @@ class BaseFlags:
 
 
 class Flags(BaseFlags):
-    """Made by `Client.flags`. A context is a mapping of JSON values, datetimes and UUIDs, whose
-    `targetingKey` identifies the user. An evaluation never raises for want of a server."""
+    """Made by `Client.flags`. A context is a mapping of JSON values, Decimals, dates and UUIDs,
+    whose `targetingKey` identifies the user. An evaluation never raises for want of a server."""
 
     def enabled(self, name: str, context: Context | None = None, default: bool = False) -> bool:
         value: bool | None = self._evaluate(name, context, _BOOLEAN).value

@@ -4,6 +4,7 @@ A value is None, a bool, a finite float, a str, a list or a dict, and never of a
 of a list and the fields of a dict are converted only when a rule reads them.
 """
 import datetime
+import decimal
 import math
 import re
 import uuid
@@ -33,6 +34,10 @@ def to_json(value: object) -> object:
         return (value.astimezone() if value.utcoffset() is None else value).isoformat()
     if isinstance(value, datetime.date | uuid.UUID):
         return str(value)
+    if isinstance(value, decimal.Decimal):
+        # A long integer keeps its digits, because it may be a user's ID.
+        is_long = value.is_finite() and INTEGER_LIMIT <= abs(value) < 2**64 and value % 1 == 0
+        return int(value) if is_long else float(value)
     if isinstance(value, Mapping):
         return dict(value)
     raise TypeError(f"a value of the type {type(value).__name__} has no JSON form")
@@ -46,7 +51,7 @@ def convert(value: Any) -> Any:
             return str.__str__(value)
         if value is None or type(value) in (bool, list, dict):
             return value
-        if isinstance(value, int | float):
+        if isinstance(value, int | float | decimal.Decimal):
             return finite(float(value))
         return list(value) if isinstance(value, list | tuple) else to_json(value)
     except (TypeError, ValueError, OverflowError):

@@ -12,6 +12,7 @@
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/segment.h"
+#include "core/flagset/simple_rule.h"
 #include "core/flagset/targeting.h"
 #include "core/project/project.h"
 #include "wire/protobuf/protobuf.h"
@@ -626,6 +627,8 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         jsonw_put_text_if_set(w, "from", from_of(a, r->items[0]));
         jsonw_put_number(w, "revision", r->items[0]->mod_revision);
     }
+    if (a->context.explain && result.reason != FLAG_DISABLED)
+        flagset_explain_rules(flagset_definition(a->set, a->flag->name), a->arena, &trace);
     if (a->context.explain)
         trace_write(w, buf_all(&trace));
     buf_close(&trace);

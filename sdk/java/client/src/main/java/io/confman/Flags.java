@@ -15,7 +15,7 @@ import java.util.function.Consumer;
  * An evaluation does not throw: if it fails, it gives the caller's default.
  *
  * <p>A context has the user's ID as {@code targetingKey}. Its values are strings, numbers,
- * booleans, collections and maps. An enum, a UUID or an Instant counts as a string.
+ * booleans, collections and maps. An enum, a UUID, a date or a time counts as a string.
  */
 public final class Flags {
     private static final int WARNINGS_MAX = 1000;

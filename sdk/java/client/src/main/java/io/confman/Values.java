@@ -2,8 +2,10 @@ package io.confman;
 
 import java.time.DateTimeException;
 import java.time.Instant;
+import java.time.LocalDate;
 import java.time.LocalDateTime;
 import java.time.OffsetDateTime;
+import java.time.ZoneId;
 import java.time.ZoneOffset;
 import java.time.ZonedDateTime;
 import java.time.format.DateTimeFormatter;
@@ -11,6 +13,7 @@ import java.time.temporal.Temporal;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
+import java.util.Date;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -57,11 +60,17 @@ final class Values {
         if (given instanceof OffsetDateTime || given instanceof ZonedDateTime) {
             return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format((Temporal) given);
         }
+        if (given instanceof LocalDateTime local) { // As elsewhere in Java, it is in the JVM's zone.
+            return textOf(local.atZone(ZoneId.systemDefault()));
+        }
+        if (given instanceof Date date) { // java.sql.Date does not support toInstant.
+            return Instant.ofEpochMilli(date.getTime()).toString();
+        }
         if (given instanceof Enum<?> constant) {
             return constant.name();
         }
         GiveUp.unless(given instanceof CharSequence || given instanceof Character
-                || given instanceof UUID || given instanceof Instant);
+                || given instanceof UUID || given instanceof Instant || given instanceof LocalDate);
         return given.toString();
     }
 
