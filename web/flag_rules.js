@@ -73,7 +73,8 @@ const compareTimes = (a, sign, time) => {
     { ends_with: [a, (x < 0 ? "-" : "+") + new Date(Math.abs(x) * 60000).toJSON().slice(11, 16)] },
     bound(x),
   ]);
-  const guards = [isText(a), { in: ["-", a] }, { ">": [a, "0"] }, { "<": [a, ":"] }];
+  const month = { or: [{ in: ["-0", a] }, { in: ["-1", a] }] };
+  const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, month];
   return { and: [...guards, { [sign]: [a, { if: [...bounds, bound(0)] }] }] };
 };
 

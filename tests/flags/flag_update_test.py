@@ -10,7 +10,7 @@ ON_OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 # A rule, a context that it matches, and one that it does not.
 RULES = [("country in DE, AT", {"country": "AT"}, {"country": "A"}),
          ("zip in 7,8", {"zip": 7}, {"zip": 9}),
-         ("version >= 2.9", {"version": "2.10.0"}, {"version": "2.8.9"}),
+         ("version >= version 2.9", {"version": "2.10.0"}, {"version": "2.8.9"}),
          ("since >= 2030-01-31", {"since": "2030-01-31T23:00:00Z"}, {}),
          ("email ends-with @a.test", {"email": "b@a.test"}, {"email": "@a.test.b"}),
          ('n>=9 and job="r and d"', {"n": 10, "job": "r and d"}, {"n": 8, "job": "r and d"})]

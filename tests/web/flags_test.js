@@ -1,5 +1,6 @@
 // Flags as forms.
 const assert = require("node:assert");
+const { execFileSync } = require("node:child_process");
 const { accessible, api, becomes, close, inspect, open } = require("./browser.js");
 
 const ON_OFF = { variants: { on: true, off: false }, defaultVariant: "off" };
@@ -103,15 +104,16 @@ module.exports = {
     await close(page);
   },
 
-  async flags_take_dates_and_patterns() {
+  async flags_take_dates_numbers_and_trimmed_attributes() {
     const targeting = { if: [{ "==": [{ var: "a" }, "x"] }, "on"] };
     const page = await opened("dated", { ...ON_OFF, targeting });
     for (const [operator, value, matching, other] of [
       ["date before", "2030-01-31", "2030-01-30T23:00:00Z", "2030-01-31"],
       ["date from", "2030-01-31", "2030-01-31T01:00:00Z", "2030-01-30"],
-      ["matches", "ab*ba", "abba", "aba"],
-      ["matches", "*@*.test", "a@b.test", "a.test"],
+      ["number <", "18", "17", "18"],
+      ["is not", "42", "acme", 42],
     ]) {
+      await page.enter("Attribute", "a ");
       await page.choose("Operator", operator);
       await page.enter("Value", value);
       await page.publish();
@@ -124,6 +126,54 @@ module.exports = {
     }
     await close(page);
     await api("DELETE", "flags/dated");
+  },
+
+  async rows_build_the_conditions_of_the_command_line() {
+    const table = "from lib import rule_table; import json; print(json.dumps(rule_table.CHANGES))";
+    const changes = JSON.parse(execFileSync(`${__dirname}/../py`, ["-c", table]));
+    await api("POST", "txn", { changes });
+    const { flags } = await api("GET", "flags?prefix=table-");
+    assert.strictEqual(flags.length, changes.length);
+    const page = await open("#/flags");
+    const unread = await page.evaluate(async (all) => {
+      const m = await import("/ui/flag_model.js");
+      const fits = ({ when }) =>
+        m.peopleOf(when) ||
+        JSON.stringify(m.conditionOf(m.groupsOf(when) || [])) === JSON.stringify(when);
+      return all.filter((x) => !m.planOf(x.definition).steps.every(fits)).map((x) => x.audience);
+    }, flags);
+    assert.deepStrictEqual(unread, []);
+    await close(page);
+    const deletions = changes.map(({ key }) => ({ op: "delete", kind: "flag", key }));
+    await api("POST", "txn", { changes: deletions });
+  },
+
+  async flags_choose_an_off_variant_drop_an_empty_share_and_leave_all_environments() {
+    await api("PUT", "environments/second", {});
+    await api("PUT", "flags/tint?environment=second", { enabled: true });
+    const page = await opened("tint", {
+      variants: { red: "r", blue: "b", grey: "g" },
+      defaultVariant: "red",
+      targeting: { fractional: Object.entries({ red: 50, grey: 0, blue: 50 }) },
+    });
+    await page.choose("Off variant", "blue");
+    await page.hit(/^grey "g"/);
+    await page.hit("Remove");
+    await page.publish();
+    await page.see("published as version 2");
+    const { variants, metadata, targeting } = await stored("tint");
+    assert.deepStrictEqual(
+      [variants, metadata.offVariant, targeting.fractional],
+      [{ red: "r", blue: "b" }, "blue", Object.entries({ red: 50, blue: 50 })],
+    );
+    await page.visit("#/flags?show=default&find=tint");
+    await page.getByRole("checkbox").first().check();
+    await page.hit("Remove everywhere…");
+    await page.confirm("Delete");
+    await becomes(async () => (await api("GET", "flags?prefix=tint")).flags.length, 0);
+    assert.deepStrictEqual((await api("GET", "flags?environment=second&prefix=tint")).flags, []);
+    await close(page);
+    await api("DELETE", "environments/second");
   },
 
   async a_boolean_config_in_production_asks_first() {

@@ -103,3 +103,5 @@ struct span flagset_describe_rule(const struct fval *rule, struct span project, 
 bool flagset_rule_is_wrong(const struct fval *condition, struct arena *arena);
 /* Appends a list of user IDs for "in", in which each integer is both a string and a number. */
 void flagset_write_users(const struct fval *users, struct buf *out);
+struct span flagset_user_list(struct span json, struct arena *arena); /* the same, for JSON */
+uint32_t flagset_count_users(const struct fval *list); /* of such a list */

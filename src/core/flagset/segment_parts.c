@@ -47,8 +47,9 @@ const char *segment_audience(struct span definition, struct span project, struct
     struct parts p = parts_of(definition, arena);
     struct buf b;
     buf_open(&b, arena->alloc);
-    if (p.users && p.users->n)
-        buf_format(&b, "%u user%s", p.users->n, p.users->n == 1 ? "" : "s");
+    uint32_t n_users = p.users ? flagset_count_users(p.users) : 0;
+    if (n_users)
+        buf_format(&b, "%u user%s", n_users, n_users == 1 ? "" : "s");
     for (uint32_t i = 0; i < p.n_rules; i++) {
         size_t n;
         const struct span *words = flagset_describe_rules(&p.rules[i], project, arena, &n);
@@ -124,7 +125,7 @@ const char *segment_update(struct span *definition, const struct jdoc *change, s
     const char *refusal = rules ? take_rules(&p, rules, project, arena) : NULL;
     if (refusal)
         return refusal;
-    struct span ids = users     ? jdoc_serialize(users, arena)
+    struct span ids = users     ? flagset_user_list(jdoc_serialize(users, arena), arena)
                       : p.users ? text_of(p.users, arena)
                                 : SPAN_NONE;
     struct span about = description     ? jdoc_serialize(description, arena)

@@ -210,7 +210,7 @@ static const char *compare_equal(struct condition *c)
                            : "{'and':[" IS_TEXT ",{'!':");
         put_comparison(c, "in", f.list);
         put(c, "}]}");
-    } else if (is_word(c, "=") && !f.n_booleans && !looks_numeric(only)) {
+    } else if (is_word(c, "=") && !f.n_booleans && !f.n_numbers && !looks_numeric(only)) {
         put_comparison(c, "==", only);
     } else {
         put_comparison(c, "in", f.list);
@@ -315,7 +315,8 @@ static const char *compare_times(struct condition *c)
     if (!is_word(c, "<,<=,>,>="))
         return "dates are compared with <, <=, > or >=";
     ms += !is_word(c, ">,<=") ? 0 : day ? 86400000 : 1000;
-    put(c, "{'and':[" IS_TEXT ",{'in':['-',@]},{'>':[@,'0']},{'<':[@,':']},");
+    put(c, "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},"
+           "{'or':[{'in':['-0',@]},{'in':['-1',@]}]},"); /* a digit first, and a month */
     put(c, c->word[0] == '<' ? "{'<':[@,{'if':[" : "{'>=':[@,{'if':[");
     for (size_t i = 0; i < sizeof(offset_minutes) / sizeof(offset_minutes[0]); i++) {
         int offset = offset_minutes[i], size = offset < 0 ? -offset : offset;
@@ -441,4 +442,15 @@ void flagset_write_users(const struct fval *users, struct buf *out)
             buf_format(out, ",%.*s", SPAN_ARG(id));
     }
     buf_u8(out, ']');
+}
+
+struct span flagset_user_list(struct span json, struct arena *arena)
+{
+    struct fval users;
+    struct buf b;
+    if (!read_as(json, FVAL_LIST, arena, &users))
+        return json; /* It is too large, which the definition's validation reports. */
+    buf_open(&b, arena->alloc);
+    flagset_write_users(&users, &b);
+    return arena_take(arena, &b);
 }

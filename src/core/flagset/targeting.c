@@ -109,6 +109,14 @@ static bool repeats_user(const struct fval *list, uint32_t i)
     return i && list->items[i].type == FVAL_NUMBER && list->items[i - 1].type == FVAL_TEXT;
 }
 
+uint32_t flagset_count_users(const struct fval *list)
+{
+    uint32_t n = 0;
+    for (uint32_t i = 0; i < list->n; i++)
+        n += !repeats_user(list, i);
+    return n;
+}
+
 static void read_step(struct plan *p, const struct fval *step, struct buf *users, struct buf *rules,
                       struct arena *arena)
 {
@@ -119,8 +127,7 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
         p->n_others++;
         return;
     }
-    for (uint32_t i = 0; listed && i < in->items[1].n; i++)
-        p->n_users += !repeats_user(&in->items[1], i);
+    p->n_users += listed ? flagset_count_users(&in->items[1]) : 0;
     p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
@@ -396,18 +403,11 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
 {
     struct span then = ARENA_JOIN(arena, SPAN(","), quoted(p->on, arena), SPAN(","));
     const char *refusal = NULL;
-    char why[FLAG_WHY_MAX];
-    struct fval list;
     struct buf b;
-    if (users.len && fval_read(users, arena, &list, why) == ERR_OK) {
-        buf_open(&b, arena->alloc);
-        flagset_write_users(&list, &b);
-        users = arena_take(arena, &b);
-    }
     if (u->users || p->shorthand)
         p->users = !users.len ? SPAN_NONE
                               : ARENA_JOIN(arena, SPAN("{\"in\":[{\"var\":\"targetingKey\"},"),
-                                           users, SPAN("]}"), then);
+                                           flagset_user_list(users, arena), SPAN("]}"), then);
     if (!u->rules)
         return NULL;
     buf_open(&b, arena->alloc);

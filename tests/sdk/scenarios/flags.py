@@ -9,6 +9,7 @@ import random
 import tempfile
 import threading
 
+from lib import rule_table
 from lib.random_flags import RandomFlags
 from lib.sdk import PASSWORD, poll
 from lib.sdk_scenarios import sdk_scenario
@@ -108,6 +109,25 @@ def evaluations_are_counted(app):
                          + app.language)["flags"]
         return sum(flag["usage"].get("hours", ()))
     assert poll(count, lambda n: n > 100, "the counts arrive") <= before + 100
+
+
+@sdk_scenario
+def rules_mean_what_they_spell(app):
+    driver = app.reset()
+    path = "/v1/txn?environment=" + app.language
+    app.call("POST", path, dict(changes=rule_table.CHANGES))
+    await_result(app, driver, rule_table.CHANGES[-1]["key"], value=True)
+    # Some drivers read their cases with JSON parsers that round a long integer.
+    cases = [case for case in rule_table.cases()
+             if case[1].get("targetingKey") not in (rule_table.LONG, rule_table.LONG - 1)]
+    results = evaluate_all(app, driver, [case[:2] for case in cases])["results"]
+    for (name, context, wanted), result in zip(cases, results, strict=True):
+        assert result["value"] is wanted, (name, context, result)
+        # An SDK asks the server only for the text of a fraction or of a long integer.
+        assert result["source"] == "local" or any(
+            x in (0.125, 0.5, 1.5, rule_table.LONG) for x in context.values()), (name, context)
+    app.call("POST", path, dict(changes=[dict(op="delete", kind="flag", key=change["key"])
+                                         for change in rule_table.CHANGES]))
 
 
 def store_accepted(cluster, flags):
