@@ -371,10 +371,15 @@ export async function flags(view) {
     );
   const remove = (some, x) =>
     review({ items: some.map((name) => store.item(name, x, null)), verb: "Delete" });
-  const removeEverywhere = (chosen) => {
-    const items = chosen.flatMap((name) =>
-      names.filter((x) => store.own(name, x)).map((x) => store.item(name, x, null)),
-    );
+  // The store has only the environments that are shown, so the server is asked.
+  const removeEverywhere = async (chosen) => {
+    const items = [];
+    for (const environment of names)
+      for (const x of await listFlags({ environment, prefix, own: true, stable: true }))
+        if (chosen.includes(x.name)) {
+          const from = { ...x, environment, type: "json", value: x.definition };
+          items.push({ kind: "flag", key: x.name, environment, from, to: null });
+        }
     const last = chosen.map((x) => usage.get(x)?.last || "").sort().pop();
     const use = last ? `, last used ${ago(last)} ago` : "";
     const what = `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
@@ -386,8 +391,8 @@ export async function flags(view) {
         button("Promote…", () => promote({ view, names, shown: grid.shown, flags: chosen })),
       ...[false, true].map((on) => switcher(chosen, on)),
       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
-      names.length > 1 && names.every((x) => grid.shown.includes(x)) &&
-        button("Remove everywhere…", async () => (await removeEverywhere(chosen)) && list.select()),
+      names.length > 1 &&
+        button("Remove everywhere…", () => removeEverywhere(chosen).then((done) => done && list.select(), complain)),
     ]);
   grid.filters.after(pickers);
   list.node.classList.add("tall");
