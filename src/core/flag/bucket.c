@@ -251,10 +251,12 @@ struct span flag_targeting_key(const struct fval *values, char digits[NUMBER_TEX
         return key ? fval_span(&key->value) : SPAN_NONE;
     double n = key->value.number;
     if (n > -0x1p53 && n < 0x1p53)
-        return n == (double)(int64_t)n ? span_of(digits, number_text((double)(int64_t)n, digits)) : SPAN_NONE;
+        return n == (double)(int64_t)n ? span_of(digits, number_text((double)(int64_t)n, digits))
+                                       : SPAN_NONE;
     /* A double has lost the last digits of such an ID, but its JSON has them. */
     struct span magnitude = span_from(key->raw, key->raw.len && n < 0);
-    return magnitude.len && number_digits(magnitude, &unused) == magnitude.len ? key->raw : SPAN_NONE;
+    return magnitude.len && number_digits(magnitude, &unused) == magnitude.len ? key->raw
+                                                                               : SPAN_NONE;
 }
 
 /* By the targeting key, and the flag's own: so each flag deals users anew. */

@@ -123,8 +123,9 @@ const struct expr *expr_targeting_key(struct arena *a)
 const struct expr *expr_has_targeting_key(struct arena *a)
 {
     const struct expr *key = key_variable(a);
-    return expr_if(a, EXPRS(expr_has_type(a, key, TYPE_STRING), key,
-                            expr_has_type(a, key, TYPE_NUMBER), expr_targeting_key(a), &expr_false));
+    return expr_if(a,
+                   EXPRS(expr_has_type(a, key, TYPE_STRING), key,
+                         expr_has_type(a, key, TYPE_NUMBER), expr_targeting_key(a), &expr_false));
 }
 
 const struct expr *split_by_percentage(struct arena *a, const struct flag *flag,

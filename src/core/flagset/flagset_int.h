@@ -99,9 +99,10 @@ const struct fval *flagset_arguments(const struct fval *rule, const char *name);
 const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
                                struct buf *out);
 /* Returns the text from which exactly this JSONLogic is generated, or an empty span. */
-struct span flagset_describe_rule(const struct fval *rule, struct span project, struct arena *arena);
+struct span flagset_describe_rule(const struct fval *rule, struct span project,
+                                  struct arena *arena);
 bool flagset_rule_is_wrong(const struct fval *condition, struct arena *arena);
 /* Appends a list of user IDs for "in", in which each integer is both a string and a number. */
 void flagset_write_users(const struct fval *users, struct buf *out);
 struct span flagset_user_list(struct span json, struct arena *arena); /* the same, for JSON */
-uint32_t flagset_count_users(const struct fval *list); /* of such a list */
+uint32_t flagset_count_users(const struct fval *list);                /* of such a list */

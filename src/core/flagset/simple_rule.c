@@ -140,10 +140,10 @@ static bool is_word(const struct condition *c, const char *words)
 
 static const char *refuse_ambiguous(const struct condition *c, struct span value)
 {
-    return arena_format(c->arena,
-                        "%.*s may be a number or a version; write 'number %.*s' or 'version %.*s'%s",
-                        SPAN_ARG(value), SPAN_ARG(value), SPAN_ARG(value),
-                        is_word(c, "<,<=,>,>=") ? "" : " after = or !=, or \"quote\" it as text");
+    return arena_format(
+        c->arena, "%.*s may be a number or a version; write 'number %.*s' or 'version %.*s'%s",
+        SPAN_ARG(value), SPAN_ARG(value), SPAN_ARG(value),
+        is_word(c, "<,<=,>,>=") ? "" : " after = or !=, or \"quote\" it as text");
 }
 
 static const char LONG_INTEGER[] =
@@ -203,7 +203,8 @@ static const char *compare_equal(struct condition *c)
     bool negated = is_word(c, "!=,not in");
     struct span only = span_of(f.list.data + 1, f.list.len - 2);
     if (negated && f.n_booleans == 1 && f.n_values == 1) { /* "yes" is neither true nor false. */
-        put(c, span_is(c->value, "true") ? "{'in':[@,['false',false]]}" : "{'in':[@,['true',true]]}");
+        put(c,
+            span_is(c->value, "true") ? "{'in':[@,['false',false]]}" : "{'in':[@,['true',true]]}");
     } else if (negated) {
         put(c, f.n_numbers ? "{'and':[{'or':[" IS_TEXT ",{'<':[@,0]},{'<':[0,@,1]},{'>':[@,1]},"
                              "{'in':[@,[0,1]]}]},{'!':"
@@ -266,7 +267,9 @@ static const char *compare_numbers(struct condition *c)
 /* A version that looks like a number is stored with three parts, so that its type is evident. */
 static const char *compare_versions(struct condition *c)
 {
-    const char *padding = is_digits(c->value) ? ".0.0" : simple_rule_is_ambiguous(c->value) ? ".0" : "";
+    const char *padding = is_digits(c->value)                  ? ".0.0"
+                          : simple_rule_is_ambiguous(c->value) ? ".0"
+                                                               : "";
     struct span text = text_of(ARENA_JOIN(c->arena, c->value, span_text(padding)), c->arena);
     struct span json = arena_format_span(c->arena, "{\"sem_ver\":[%.*s,\"%s\",%.*s]}",
                                          SPAN_ARG(c->var), c->word, SPAN_ARG(text));
@@ -298,9 +301,9 @@ static void put_time(const struct condition *c, int64_t ms)
 static const char *compare_times(struct condition *c)
 {
     static const int16_t offset_minutes[] = {
-        -720, -660, -600, -570, -540, -480, -420, -360, -300, -240, -210, -180, -150, -120,
-        -60,  60,   120,  180,  210,  240,  270,  300,  330,  345,  360,  390,  420,  480,
-        525,  540,  570,  600,  630,  660,  720,  765,  780,  825,  840,
+        -720, -660, -600, -570, -540, -480, -420, -360, -300, -240, -210, -180, -150,
+        -120, -60,  60,   120,  180,  210,  240,  270,  300,  330,  345,  360,  390,
+        420,  480,  525,  540,  570,  600,  630,  660,  720,  765,  780,  825,  840,
     };
     struct span s = c->value;
     bool day = s.len == 10;
@@ -352,7 +355,8 @@ static const char *compare(struct condition *c)
         return refuse_ambiguous(c, c->value);
     if (read_as(c->value, FVAL_NUMBER, c->arena, &v))
         return compare_numbers(c);
-    bool dated = c->value.len > 4 && is_digits(span_of(c->value.data, 4)) && c->value.data[4] == '-';
+    bool dated =
+        c->value.len > 4 && is_digits(span_of(c->value.data, 4)) && c->value.data[4] == '-';
     return dated ? compare_times(c) : compare_versions(c);
 }
 

@@ -146,8 +146,11 @@ const struct wrong_rule *flagset_fix_shared(struct span shared, const struct jdo
 {
     struct edit edit = { .name = "$evaluators" };
     struct fval def;
-    const struct fval *segments = flagset_read(shared, arena, &def) ? fval_find(&def, span_text(edit.name)) : NULL;
-    const struct wrong_rule *found = segments && segments->type == FVAL_OBJECT ? fix(segments, fix_segments, types, arena, &edit.value) : NULL;
+    const struct fval *segments =
+        flagset_read(shared, arena, &def) ? fval_find(&def, span_text(edit.name)) : NULL;
+    const struct wrong_rule *found = segments && segments->type == FVAL_OBJECT
+                                         ? fix(segments, fix_segments, types, arena, &edit.value)
+                                         : NULL;
     *out = found ? flagset_edit(&def, &edit, 1, arena) : shared;
     return found;
 }

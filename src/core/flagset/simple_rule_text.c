@@ -29,7 +29,8 @@ static bool is_boolean(struct span text)
  * `either`, the value also stands for its integer or boolean. */
 static struct span value_of(struct span text, bool either, struct arena *arena)
 {
-    if (either && (is_boolean(text) || (simple_rule_is_integer(text) && !simple_rule_is_long(text))))
+    if (either &&
+        (is_boolean(text) || (simple_rule_is_integer(text) && !simple_rule_is_long(text))))
         return text;
     bool typed = is_boolean(text) || (text.len && strchr("-0123456789", text.data[0]));
     return typed ? quoted(text, arena) : word_of(text, RULE_SIGNS, arena);
@@ -118,7 +119,9 @@ static bool spell_two(const struct fval *comparison, bool negated, struct arena 
     if (negated)
         return false;
     if (contains || span_is(op, "starts_with") || span_is(op, "ends_with")) {
-        out->word = span_text(contains ? "contains" : op.data[0] == 's' ? "starts-with" : "ends-with");
+        out->word = span_text(contains            ? "contains"
+                              : op.data[0] == 's' ? "starts-with"
+                                                  : "ends-with");
         out->value = word_of(fval_span(&x[!contains]), RULE_SIGNS, arena);
         return x[!contains].type == FVAL_TEXT;
     }
@@ -224,12 +227,15 @@ void flagset_explain_rules(struct span definition, struct arena *arena, struct b
 {
     enum { LINES_MAX = 20, LINE_BYTES_MAX = 200 };
     struct fval def;
-    const struct fval *steps = flagset_read(definition, arena, &def) ? flagset_arguments(fval_find(&def, SPAN("targeting")), "if") : NULL;
+    const struct fval *steps = flagset_read(definition, arena, &def)
+                                   ? flagset_arguments(fval_find(&def, SPAN("targeting")), "if")
+                                   : NULL;
     for (uint32_t i = 0; steps && i + 1 < steps->n && i < 2 * LINES_MAX; i += 2) {
         struct span text = flagset_describe_rule(&steps->items[i], SPAN_NONE, arena);
         if (text.len && text.len <= LINE_BYTES_MAX)
             buf_format(out, "step %u tests %.*s\n", i / 2 + 1, SPAN_ARG(text));
         else if (flagset_rule_is_wrong(&steps->items[i], arena))
-            buf_format(out, "step %u may not mean what it spells; see confman flag fix\n", i / 2 + 1);
+            buf_format(out, "step %u may not mean what it spells; see confman flag fix\n",
+                       i / 2 + 1);
     }
 }

@@ -194,7 +194,8 @@ static const char *describe_rest(const struct plan *p, struct arena *arena)
     if (p->split && (!p->on.len || p->n_parts > 2))
         return arena_format(arena, "a split of %u variants", p->n_parts);
     if (p->percentage > 0)
-        return p->percentage < 100 || p->split ? arena_format(arena, "%.4g%%", p->percentage) : "everyone";
+        return p->percentage < 100 || p->split ? arena_format(arena, "%.4g%%", p->percentage)
+                                               : "everyone";
     if (p->on.len)
         return NULL;
     return !name.len     ? "fallback in code"
@@ -204,13 +205,17 @@ static const char *describe_rest(const struct plan *p, struct arena *arena)
 
 static void describe_steps(const struct plan *p, struct arena *arena, struct buf *out)
 {
-    struct span rule = p->n_rules == 1 ? flagset_describe_rule(p->rule, SPAN_NONE, arena) : SPAN_NONE;
+    struct span rule =
+        p->n_rules == 1 ? flagset_describe_rule(p->rule, SPAN_NONE, arena) : SPAN_NONE;
     const char *parts[4] = { describe_rest(p, arena) };
     size_t n = parts[0] != NULL;
     if (p->n_users && p->percentage < 100)
         parts[n++] = counted(p->n_users, "user", arena);
     if (p->n_rules && p->percentage < 100)
-        parts[n++] = rule.len && rule.len <= WORDS_MAX ? arena_text(arena, rule) : p->n_rules == 1 && flagset_rule_is_wrong(p->rule, arena) ? "1 rule to fix" : counted(p->n_rules, "rule", arena);
+        parts[n++] = rule.len && rule.len <= WORDS_MAX ? arena_text(arena, rule)
+                     : p->n_rules == 1 && flagset_rule_is_wrong(p->rule, arena)
+                         ? "1 rule to fix"
+                         : counted(p->n_rules, "rule", arena);
     parts[n] = counted(p->n_others, n ? "exception" : "rule", arena);
     n += p->n_others > 0;
     for (size_t i = 0; i < n; i++)
@@ -280,7 +285,8 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
 /* Returns a user's name, or a rule in words. */
 static struct span name_entry(const struct fval *v, struct arena *arena)
 {
-    struct span words = v->type == FVAL_TEXT ? fval_span(v) : flagset_describe_rule(v, SPAN_NONE, arena);
+    struct span words =
+        v->type == FVAL_TEXT ? fval_span(v) : flagset_describe_rule(v, SPAN_NONE, arena);
     return words.len ? words : json_of(v, arena);
 }
 
