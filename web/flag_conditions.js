@@ -1,22 +1,16 @@
 // Edits the conditions of a rule or segment as rows joined by "and" and "or".
 import { h } from "./dom.js";
-import {conditionOf, groupsOf} from "./flag_model.js";
-import {OPERATORS} from "./flag_rules.js";
+import { conditionOf, groupsOf } from "./flag_model.js";
+import { OPERATORS } from "./flag_rules.js";
 import { chip, hint, iconButton, input, line, redraw, rowButton, select } from "./parts.js";
 import { parse, pretty, syntaxFaults } from "./value.js";
 
 /** @typedef {import("./flag_model.js").Row} Row */
 
-const DATE = {
-    type : "date",
-    min : "1000-01-01",
-    max : "9998-12-31",
-    title : "Midnight in UTC"
-};
+const DATE = { type: "date", min: "1000-01-01", max: "9998-12-31", title: "Midnight in UTC" };
 const TIME = {
-    pattern :
-        "[1-9]\\d{3}-(0[1-9]|1[0-2])-(0[1-9]|[12]\\d|3[01])T([01]\\d|2[0-3])(:[0-5]\\d){1,2}Z",
-    title : "Write a time in UTC, such as 2030-01-31T12:00Z",
+  pattern: "[1-9]\\d{3}-(0[1-9]|1[0-2])-(0[1-9]|[12]\\d|3[01])T([01]\\d|2[0-3])(:[0-5]\\d){1,2}Z",
+  title: "Write a time in UTC, such as 2030-01-31T12:00Z",
 };
 
 /** @type {() => Row} */
@@ -138,19 +132,17 @@ export const jsonInput = (label, rule, changed) => {
 /** @type {(row: Row, segments: string[], changed: () => any) => any} */
 const valueControl = (row, segments, changed) => {
   const [type] = OPERATORS[row.operator];
-  const set = (/** @type {any} */ value) =>
-      (Object.assign(row, { value, textOnly : false }), changed());
+  const set = (/** @type {any} */ value) => (Object.assign(row, { value, textOnly: false }), changed());
   if (type === "none") return h("span");
   if (type === "list") return valuesInput("Values", row.value, set);
   if (type === "segment")
     return select("Segment", [...new Set([...segments, row.value])], row.value, set);
   const number = type === "number";
   const box = input(String(row.value), {
-      "aria-label" : "Value",
-      required : !/^is not/.test(row.operator),
-      ...(number &&
-          { type, step : "any", min : Number.MIN_SAFE_INTEGER, max : Number.MAX_SAFE_INTEGER }),
-      ...(type === "date" && (row.value.includes("T") ? TIME : DATE)),
+    "aria-label": "Value",
+    required: !/^is not/.test(row.operator),
+    ...(number && { type, step: "any", min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }),
+    ...(type === "date" && (row.value.includes("T") ? TIME : DATE)),
   });
   box.oninput = () => set(number ? Number(box.value) : box.value);
   return box;
@@ -172,40 +164,39 @@ export const conditions = (when, segments, changed) => {
       : [row.value].flat().map(String).filter(Boolean);
     /** @type {Record<string, any>} */
     const converted = {
-        list : values,
-        string : values.join(", "),
-        date : before === "date" ? row.value : "",
-        number : Number(values[0]) || 0,
-        segment : before === "segment" ? row.value : segments[0],
+      list: values,
+      string: values.join(", "),
+      date: before === "date" ? row.value : "",
+      number: Number(values[0]) || 0,
+      segment: before === "segment" ? row.value : segments[0],
     };
     Object.assign(row, { operator, value: converted[OPERATORS[operator][0]] });
     reshaped();
   };
   /** @type {(rows: Row[], i: number) => HTMLElement} */
   const drawRow = (rows, i) => {
-      const row = rows[i], attribute = input(row.attribute, {
-                               "aria-label" : "Attribute",
-                               placeholder : "attribute",
-                               required : true,
-                               pattern : ".*\\S.*",
-                               title : "Attribute cannot be empty",
-                           });
-      const operators = Object.keys(OPERATORS).filter(
-          (x) => segments.length || x === row.operator || OPERATORS[x][0] !== "segment",
-      );
-      attribute.oninput = () => ((row.attribute = attribute.value.trim()), edited());
-      return h(
-          "div",
-          { class : rows.length > 1 ? `condition either${i ? " or" : ""}` : "condition" },
-          hint(i                    ? "or"
-               : rows === groups[0] ? "If"
-                                    : "and"),
-          OPERATORS[row.operator][0] === "segment" ? h("span", {}, "the user is") : attribute,
-          select("Operator", operators, row.operator, (to) => setOperator(row, to)),
-          valueControl(row, segments, edited),
-          groups.flat().length > 1 &&
-              iconButton("close", "Remove this condition", () => (rows.splice(i, 1), reshaped())),
-      );
+    const row = rows[i],
+      attribute = input(row.attribute, {
+        "aria-label": "Attribute",
+        placeholder: "attribute",
+        required: true,
+        pattern: ".*\\S.*",
+        title: "Attribute cannot be empty",
+      });
+    const operators = Object.keys(OPERATORS).filter(
+      (x) => segments.length || x === row.operator || OPERATORS[x][0] !== "segment",
+    );
+    attribute.oninput = () => ((row.attribute = attribute.value.trim()), edited());
+    return h(
+      "div",
+      { class: rows.length > 1 ? `condition either${i ? " or" : ""}` : "condition" },
+      hint(i ? "or" : rows === groups[0] ? "If" : "and"),
+      OPERATORS[row.operator][0] === "segment" ? h("span", {}, "the user is") : attribute,
+      select("Operator", operators, row.operator, (to) => setOperator(row, to)),
+      valueControl(row, segments, edited),
+      groups.flat().length > 1 &&
+        iconButton("close", "Remove this condition", () => (rows.splice(i, 1), reshaped())),
+    );
   };
   /** @type {() => void} */
   const draw = () =>

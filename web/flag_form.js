@@ -3,21 +3,21 @@ import { h, button, dialog, field, icon, localTime } from "./dom.js";
 import { aboutFields } from "./flag_about.js";
 import { conditions, jsonInput, newCondition, showReason, valuesInput } from "./flag_conditions.js";
 import {
-    defaultOf,
-    offVariantOf,
-    people,
-    peopleOf,
-    percentOf,
-    planOf,
-    resplit,
-    resplitError,
-    shareOf,
-    splitOf,
-    toneOf,
-    variantsOf,
-    withDefault,
-    withPlan,
-    withVariants,
+  defaultOf,
+  offVariantOf,
+  people,
+  peopleOf,
+  percentOf,
+  planOf,
+  resplit,
+  resplitError,
+  shareOf,
+  splitOf,
+  toneOf,
+  variantsOf,
+  withDefault,
+  withPlan,
+  withVariants,
 } from "./flag_model.js";
 import { addButton, chip, cut, hint, iconButton, input, line, redraw, select } from "./parts.js";
 import { parse, same, syntaxFaults } from "./value.js";
@@ -96,22 +96,21 @@ export class FlagForm {
     const setValue = (/** @type {any} */ to) =>
       this.set(withVariants(this.d, { ...all, [name.value]: to }));
     const remove = () => {
-        // A share of 0% holds no user, so its removal moves nobody.
-        const without = (/** @type {any} */ result) => splitOf(result) ? {
-            fractional : result.fractional.filter((/** @type {any} */ x) => !same(x, [ old, 0 ]))
-        }
-                                                                       : result;
-        const rest = without(this.plan.rest),
-              steps = this.plan.steps.map((x) => ({...x, then : without(x.then) }));
-        const used =
-            [ defaultOf(this.d), this.d.metadata?.offVariant, rest, steps.map((x) => x.then) ];
-        if (JSON.stringify(used).includes(JSON.stringify(old)))
-            nameField.refuse(`${old} is still in use.`);
-        if (!same(this.plan, { steps, rest })) {
-            this.plan = { steps, rest };
-            this.planned();
-        }
-        setValue(undefined);
+      // A share of 0% holds no user, so its removal moves nobody.
+      const without = (/** @type {any} */ result) =>
+        splitOf(result)
+          ? { fractional: result.fractional.filter((/** @type {any} */ x) => !same(x, [old, 0])) }
+          : result;
+      const rest = without(this.plan.rest),
+        steps = this.plan.steps.map((x) => ({ ...x, then: without(x.then) }));
+      const used = [defaultOf(this.d), this.d.metadata?.offVariant, rest, steps.map((x) => x.then)];
+      if (JSON.stringify(used).includes(JSON.stringify(old)))
+        nameField.refuse(`${old} is still in use.`);
+      if (!same(this.plan, { steps, rest })) {
+        this.plan = { steps, rest };
+        this.planned();
+      }
+      setValue(undefined);
     };
     await dialog({
       title: old ? `Variant ${old}` : "New variant",
@@ -136,46 +135,44 @@ export class FlagForm {
       this.draw()
     );
     return section(
-        icon("flags"),
-        line(
-            "Variants",
-            Object.entries(variantsOf(d))
-                .map(
-                    ([ name, value ]) => button(
-                        [
-                            h("span", { class : `dot ${toneOf(d, name)}` }),
-                            name,
-                            cut(JSON.stringify(value), "mono hint"),
-                        ],
-                        () => this.editVariant(name),
-                        { class : "small variant" },
-                        ),
-                    ),
-            iconButton("plus", "Add a variant", () => this.editVariant()),
-            h(
-                "span",
-                { class : "with end" },
-                hint("Default"),
-                select(
-                    "Default variant",
-                    [...this.variants(), [ "", "the caller's" ] ],
-                    defaultOf(d) || "",
-                    choose,
-                    ),
-                ),
-            h(
-                "span",
-                { class : "with" },
-                hint("When off"),
-                select(
-                    "Off variant",
-                    [...this.variants(), ...(offVariantOf(d) ? [] : [ [ "", "the caller's" ] ]) ],
-                    offVariantOf(d) || "",
-                    (to) => (this.set({ metadata : {...this.d.metadata, offVariant : to } }),
-                             this.draw()),
-                    ),
-                ),
-            ),
+      icon("flags"),
+      line(
+        "Variants",
+        Object.entries(variantsOf(d)).map(([name, value]) =>
+          button(
+            [
+              h("span", { class: `dot ${toneOf(d, name)}` }),
+              name,
+              cut(JSON.stringify(value), "mono hint"),
+            ],
+            () => this.editVariant(name),
+            { class: "small variant" },
+          ),
+        ),
+        iconButton("plus", "Add a variant", () => this.editVariant()),
+        h(
+          "span",
+          { class: "with end" },
+          hint("Default"),
+          select(
+            "Default variant",
+            [...this.variants(), ["", "the caller's"]],
+            defaultOf(d) || "",
+            choose,
+          ),
+        ),
+        h(
+          "span",
+          { class: "with" },
+          hint("When off"),
+          select(
+            "Off variant",
+            [...this.variants(), ...(offVariantOf(d) ? [] : [["", "the caller's"]])],
+            offVariantOf(d) || "",
+            (to) => (this.set({ metadata: { ...this.d.metadata, offVariant: to } }), this.draw()),
+          ),
+        ),
+      ),
     );
   }
   scheduleSection() {

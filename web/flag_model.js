@@ -1,7 +1,7 @@
 // Converts a flag's definition to and from a list of steps, in which the first match decides.
 // Anything that this module does not understand is preserved unchanged.
 import { clock, plural } from "./dom.js";
-import {OPERATORS, rowOf, ruleOf, userList} from "./flag_rules.js";
+import { OPERATORS, rowOf, ruleOf, userList } from "./flag_rules.js";
 import { same } from "./value.js";
 
 /**
@@ -47,10 +47,12 @@ export const defaultOf = (d) =>
  * @type {(d: any) => string | undefined}
  */
 export const offVariantOf = (d) => {
-    const all = variantsOf(d);
-    return (d.metadata?.offVariant ??
-            [ defaultOf(d) ?? "", ...Object.keys(all) ].find((x) => all[x] === false) ??
-            ("off" in all && all.off !== true ? "off" : undefined));
+  const all = variantsOf(d);
+  return (
+    d.metadata?.offVariant ??
+    [defaultOf(d) ?? "", ...Object.keys(all)].find((x) => all[x] === false) ??
+    ("off" in all && all.off !== true ? "off" : undefined)
+  );
 };
 /** @type {(d: any) => boolean} */
 export const isOn = (d) => Boolean(d) && d.state !== "DISABLED" && !d.kill && d.enabled !== false;
@@ -184,14 +186,13 @@ export const resplitError = (d, split, percents) => {
 };
 
 /** @type {(users: string[]) => any} */
-export const people = (users) => ({in : [ {var : USER}, userList(users) ]});
+export const people = (users) => ({ in: [{ var: USER }, userList(users)] });
 /** @type {(when: any) => string[] | null} */
 export const peopleOf = (when) => {
-    const [who, all] = argumentsOf(when, "in") || [];
-    if (!same(who, { var : USER }) || !Array.isArray(all))
-        return null;
-    const users = all.filter((x) => typeof x === "string");
-    return same(all, users) || same(when, people(users)) ? users : null;
+  const [who, all] = argumentsOf(when, "in") || [];
+  if (!same(who, { var: USER }) || !Array.isArray(all)) return null;
+  const users = all.filter((x) => typeof x === "string");
+  return same(all, users) || same(when, people(users)) ? users : null;
 };
 
 /** @type {(d: any) => Plan} */
@@ -200,18 +201,18 @@ export const planOf = (d) => {
   if (isBare(d)) return { steps: [], rest: "on" };
   if (isShort(d)) {
     const weight = Math.ceil(numberOf(d.percentage ?? 0) * 100);
-    const steps = d.target_users?.length ? [ { when : people(d.target_users), then : "on" } ] : [];
-    if (numberOf(d.percentage ?? 0) === 100)
-        return { steps, rest : "on" };
+    const steps = d.target_users?.length ? [{ when: people(d.target_users), then: "on" }] : [];
+    if (numberOf(d.percentage ?? 0) === 100) return { steps, rest: "on" };
     return {
-        steps,
-        rest : weight ? {
-            fractional : [
-                [ "on", weight ],
-                [ defaultOf(d), WHOLE - weight ],
+      steps,
+      rest: weight
+        ? {
+            fractional: [
+              ["on", weight],
+              [defaultOf(d), WHOLE - weight],
             ],
-        }
-                      : null,
+          }
+        : null,
     };
   }
   const steps = [];
@@ -285,12 +286,12 @@ export const withDefault = (d, defaultVariant) => {
  * @type {(when: any) => Row[][] | null}
  */
 export const groupsOf = (when) => {
-    /** @type {(rule: any, joiner: string) => any[]} */
-    const partsOf = (rule, joiner) => (!rowOf(rule) && argumentsOf(rule, joiner)) || [ rule ];
-    const groups = partsOf(when, "and").map((x) => partsOf(x, "or").map(rowOf));
-    return groups.length && groups.every((x) => x.length && x.every(Boolean))
-               ? /** @type {Row[][]} */ (groups)
-               : null;
+  /** @type {(rule: any, joiner: string) => any[]} */
+  const partsOf = (rule, joiner) => (!rowOf(rule) && argumentsOf(rule, joiner)) || [rule];
+  const groups = partsOf(when, "and").map((x) => partsOf(x, "or").map(rowOf));
+  return groups.length && groups.every((x) => x.length && x.every(Boolean))
+    ? /** @type {Row[][]} */ (groups)
+    : null;
 };
 /** @type {(groups: Row[][]) => any} */
 export const conditionOf = (groups) => {
@@ -306,19 +307,21 @@ export const describeCondition = (when) => {
   if (peopleOf(when)) return "the listed people";
   if (!groups) return "the JSON condition";
   return groups
-      .map((rows) => {
-          const text =
-              rows.map(
-                      (x) => [x.attribute,
-                              x.operator.replace(/^(number|version) (.*)/, "$2 $1"),
-                              OPERATORS[x.operator][0] === "none" ? ""
-                                                                  : [ x.value ].flat().join(", "),
-          ].join(" ").trim(),
-                      )
-                  .join(" or ");
-          return rows.length > 1 && groups.length > 1 ? `(${text})` : text;
-      })
-      .join(" and ");
+    .map((rows) => {
+      const text = rows
+        .map((x) =>
+          [
+            x.attribute,
+            x.operator.replace(/^(number|version) (.*)/, "$2 $1"),
+            OPERATORS[x.operator][0] === "none" ? "" : [x.value].flat().join(", "),
+          ]
+            .join(" ")
+            .trim(),
+        )
+        .join(" or ");
+      return rows.length > 1 && groups.length > 1 ? `(${text})` : text;
+    })
+    .join(" and ");
 };
 
 /**

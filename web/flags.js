@@ -113,47 +113,46 @@ async function create(project, store, names, environment) {
       : "The name that your code uses, such as new-checkout",
   );
   const where = select("", labelled(project, names), environment),
-        kind = select("", Object.keys(KINDS), "", () => offer()), off = select("", [], "");
-  const offer = () => off.replaceChildren(
-      ...Object.keys(KINDS[kind.value]).reverse().map((x) => new Option(x)),
-  );
+    kind = select("", Object.keys(KINDS), "", () => offer()),
+    off = select("", [], "");
+  const offer = () =>
+    off.replaceChildren(
+      ...Object.keys(KINDS[kind.value])
+        .reverse()
+        .map((x) => new Option(x)),
+    );
   offer();
   let about = {};
   const done = await dialog({
-      title : "New flag",
-      action : "Create",
-      body : [
-          nameField,
-          h("div", { class : "fields" }, field("Environment", where), field("Variants", kind)),
-          field("Off variant", off, "Everybody gets it while the flag is switched off."),
-          aboutFields(
-              () => about,
-              (fields) => (about = JSON.parse(JSON.stringify({...about, ...fields }))),
-              ),
-          hint("The flag starts off for all users. Choose who gets it in the next step."),
-      ],
-      async submit() {
-          if (!name.value)
-              nameField.refuse("A flag needs a name.");
-          if (/[\s/]/.test(name.value))
-              nameField.refuse("A name cannot contain a space or a slash.");
-          const exists = await find(urlOf("flag", full(), where.value))
-                             .catch(
-                                 (e) => nameField.refuse(e.message),
-                             );
-          if (exists)
-              nameField.refuse(`${full()} exists in ${where.value} already.`);
-          const variants = KINDS[kind.value],
-                value = { state : "ENABLED", variants, defaultVariant : off.value, ...about };
-          if (variants[off.value] !== false)
-              value.metadata = {...value.metadata, offVariant : off.value };
-          return orStay(
-              publishNow(
-                  [ store.item(full(), where.value, { type : "json", value }) ],
-                  `${full()} is created in ${where.value}.`,
-                  ),
-          );
-      },
+    title: "New flag",
+    action: "Create",
+    body: [
+      nameField,
+      h("div", { class: "fields" }, field("Environment", where), field("Variants", kind)),
+      field("Off variant", off, "Everybody gets it while the flag is switched off."),
+      aboutFields(
+        () => about,
+        (fields) => (about = JSON.parse(JSON.stringify({ ...about, ...fields }))),
+      ),
+      hint("The flag starts off for all users. Choose who gets it in the next step."),
+    ],
+    async submit() {
+      if (!name.value) nameField.refuse("A flag needs a name.");
+      if (/[\s/]/.test(name.value)) nameField.refuse("A name cannot contain a space or a slash.");
+      const exists = await find(urlOf("flag", full(), where.value)).catch((e) =>
+        nameField.refuse(e.message),
+      );
+      if (exists) nameField.refuse(`${full()} exists in ${where.value} already.`);
+      const variants = KINDS[kind.value],
+        value = { state: "ENABLED", variants, defaultVariant: off.value, ...about };
+      if (variants[off.value] !== false) value.metadata = { ...value.metadata, offVariant: off.value };
+      return orStay(
+        publishNow(
+          [store.item(full(), where.value, { type: "json", value })],
+          `${full()} is created in ${where.value}.`,
+        ),
+      );
+    },
   });
   const created = { project: project?.name, name: full(), environment: where.value };
   if (done) location.hash = address("flag", created);
@@ -374,31 +373,27 @@ export async function flags(view) {
     review({ items: some.map((name) => store.item(name, x, null)), verb: "Delete" });
   // The store has only the environments that are shown, so the server is asked.
   const removeEverywhere = async (chosen) => {
-      const items = [];
-      for (const environment of names)
-          for (const x of await listFlags({ environment, prefix, own : true, stable : true }))
-              if (chosen.includes(x.name)) {
-                  const from = {...x, environment, type : "json", value : x.definition };
-                  items.push({ kind : "flag", key : x.name, environment, from, to : null });
-              }
-      const last = chosen.map((x) => usage.get(x)?.last || "").sort().pop();
-      const use = last ? `, last used ${ago(last)} ago` : "";
-      const what =
-          `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
-      return review({ items, verb : "Delete", what });
+    const items = [];
+    for (const environment of names)
+      for (const x of await listFlags({ environment, prefix, own: true, stable: true }))
+        if (chosen.includes(x.name)) {
+          const from = { ...x, environment, type: "json", value: x.definition };
+          items.push({ kind: "flag", key: x.name, environment, from, to: null });
+        }
+    const last = chosen.map((x) => usage.get(x)?.last || "").sort().pop();
+    const use = last ? `, last used ${ago(last)} ago` : "";
+    const what = `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
+    return review({ items, verb: "Delete", what });
   };
   if (writes)
-      list.selectable(
-          (chosen) => [names.length > 1 &&
-                           button("Promote…",
-                                  () =>
-                                      promote({ view, names, shown : grid.shown, flags : chosen })),
-                       ...[false, true].map((on) => switcher(chosen, on)),
-                       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
-                       names.length > 1 && button("Remove everywhere…",
-                                                  () => removeEverywhere(chosen).then(
-                                                      (done) => done && list.select(), complain)),
-      ]);
+    list.selectable((chosen) => [
+      names.length > 1 &&
+        button("Promote…", () => promote({ view, names, shown: grid.shown, flags: chosen })),
+      ...[false, true].map((on) => switcher(chosen, on)),
+      bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
+      names.length > 1 &&
+        button("Remove everywhere…", () => removeEverywhere(chosen).then((done) => done && list.select(), complain)),
+    ]);
   grid.filters.after(pickers);
   list.node.classList.add("tall");
   view.root.append(

@@ -60,8 +60,7 @@ final class Values {
         if (given instanceof OffsetDateTime || given instanceof ZonedDateTime) {
             return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format((Temporal) given);
         }
-        if (given instanceof
-            LocalDateTime local) { // As elsewhere in Java, it is in the JVM's zone.
+        if (given instanceof LocalDateTime local) { // As elsewhere in Java, it is in the JVM's zone.
             return textOf(local.atZone(ZoneId.systemDefault()));
         }
         if (given instanceof Date date) { // java.sql.Date does not support toInstant.
@@ -70,9 +69,8 @@ final class Values {
         if (given instanceof Enum<?> constant) {
             return constant.name();
         }
-        GiveUp.unless(given instanceof CharSequence || given instanceof Character ||
-                      given instanceof UUID || given instanceof Instant ||
-                      given instanceof LocalDate);
+        GiveUp.unless(given instanceof CharSequence || given instanceof Character
+                || given instanceof UUID || given instanceof Instant || given instanceof LocalDate);
         return given.toString();
     }
 
