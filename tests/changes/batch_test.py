@@ -453,7 +453,8 @@ class BatchValidation(unittest.TestCase):
         self.assertEqual(self.resolved("app/s/0"), dict(hosts=hosts))
 
     def test_a_rollback_restores_a_flag_whose_prerequisite_was_missing(self):
-        self.call("PUT", "/v1/flags/a", dict(FLAG, prerequisites=[dict(flag="z", variant="on")]))
+        self.call("PUT", "/v1/flags/a?force=true",
+                  dict(FLAG, prerequisites=[dict(flag="z", variant="on")]))
         revision = self.call("PUT", "/v1/config/other", dict(value=1))["revision"]
         self.call("POST", "/v1/import?format=flags", dict(flags=FLAGS))
         done = self.call("POST", "/v1/rollback", dict(everything=True, revision=revision))

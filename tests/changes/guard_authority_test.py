@@ -92,6 +92,8 @@ class GuardAuthorityTest(unittest.TestCase):
     def write(self, user, environment, key, value, status=None, kind="config", query=""):
         change = {"kind": kind, "environment": environment, "value": value}
         change.update({"key": key} if key else {})
+        if kind == "flag" and "prerequisites" in value:     # Only a relative may have them.
+            query += "&force=true" if query else "?force=true"
         return self.call(user, "POST", "/v1/txn" + query, {"changes": [change]}, status)
 
     def start_before_guard(self, *changes, **plan):
@@ -170,7 +172,7 @@ class GuardAuthorityTest(unittest.TestCase):
         self.define_own_rule()
         user = self.owner(self.other)
         parent = ("PUT", "/v1/environments/" + self.other, {"parent": self.prod})
-        native = ("PUT", "/v1/flags/mine?environment=" + self.other, NEEDS_FLAG)
+        native = ("PUT", "/v1/flags/mine?force=true&environment=" + self.other, NEEDS_FLAG)
         raw = ("POST", "/v3/kv/put", {"key": b64(f"confman/flag/{self.other}/mine"),
                                       "value": b64(json.dumps(NEEDS_FLAG))})
         staged = ("POST", "/v1/rollouts?environment=" + self.other, {
@@ -225,7 +227,7 @@ class GuardAuthorityTest(unittest.TestCase):
         user = self.owner(self.other)
         flags = dict({f"f{i}": OFF for i in range(2000)}, last=NEEDS_FLAG)
         path = "/v1/batches/%d" % self.call(
-            user, "POST", "/v1/import?format=flags&wait=false&environment=" + self.other,
+            user, "POST", "/v1/import?format=flags&force=true&wait=false&environment=" + self.other,
             {"flags": flags})["id"]
         status = ask(self.node.endpoint, "PUT", "/v1/environments/" + self.other,
                      {"parent": self.prod}, user=user)[0]

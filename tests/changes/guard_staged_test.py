@@ -365,7 +365,7 @@ class GuardStagedTest(unittest.TestCase):
 
     def test_unmet_prerequisites_keep_their_default(self):
         old = dict(OFF, prerequisites=[{"flag": "other", "variant": "on"}])
-        self.call("PUT", "flags/beta?environment=" + self.base, old)
+        self.call("PUT", "flags/beta?force=true&environment=" + self.base, old)
         for new in (dict(old, defaultVariant=None), dict(old, state="DISABLED")):
             self.call("POST", "rollouts?environment=" + self.base,
                       {"changes": [{"kind": "flag", "key": "beta", "value": new}]},

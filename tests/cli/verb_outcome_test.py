@@ -202,7 +202,7 @@ class Outcomes(unittest.TestCase):
                                     ("short", "on", "^$"), ("long", "b", "^$")):
             text = json.dumps({"enabled": True,
                                "prerequisites": [{"flag": flag, "variant": variant}]})
-            self.assertRegex(self.stderr("flag set needy '%s'" % text, 0), said)
+            self.assertRegex(self.stderr("flag set needy --force '%s'" % text, 0), said)
 
     def test_a_password_is_given_once(self):
         add = "user add dora:x --new-password-file password"

@@ -35,7 +35,8 @@ def write(rest, environment, flags=(), shared=None):
     if shared is not None:
         changes.insert(0, dict(kind="flagset", value={"$evaluators": shared}))
     for start in range(0, len(changes), 50):
-        rest.post("txn?environment=" + environment, dict(changes=changes[start:start + 50]))
+        rest.post("txn?force=true&environment=" + environment,
+                  dict(changes=changes[start:start + 50]))
 
 
 @confman_only
@@ -65,7 +66,8 @@ class ResultTest(Case):
         source = RandomFlags(82)
         write(self.rest, self.env, shared=source.shared)
         for name, flag in source.flags(250).items():
-            self.rest.expect((201, 400, 422), "PUT", f"flags/{name}?environment={self.env}", flag)
+            self.rest.expect((201, 400, 422), "PUT",
+                             f"flags/{name}?environment={self.env}&force=true", flag)
         sdk, local = self.subscribe(), 0
         for context in (source.context() for _ in range(40)):
             for expected in self.rest.post("/ofrep/v1/evaluate/flags?environment=" + self.env,
@@ -200,8 +202,7 @@ class DeliveryTest(Case):
     def test_shared_rules_and_inheritance(self):
         sdk = self.subscribe(dict(f=when({"$ref": "staff"})), dict(staff=STAFF))
         write(self.rest, self.env, shared=dict(staff=var("staff")))
-        sdk.update()
-        self.assertEqual((sdk.messages[0]["full"], sdk.value("f", staff=True)), (True, True))
+        self.assertEqual((sdk.update(), sdk.value("f", staff=True)), (["f"], True))
         self.node.add_environments("parent")
         write(self.rest, "parent", dict(inherited=ON))
         self.rest.put("environments/" + self.env, dict(parent="parent"))

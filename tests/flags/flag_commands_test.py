@@ -365,7 +365,8 @@ def test_off_and_on_again_in_a_guarded_environment_that_inherits_the_flag(node, 
     base, prod = "base-" + name, "prod-" + name
     node.add_environments(base)
     node.rest.ask("PUT", "environments/" + prod, {"parent": base})
-    assert node.rest.ask("PUT", f"flags/{name}?environment={base}", definition).status == 201
+    path = f"flags/{name}?environment={base}&force=true"
+    assert node.rest.ask("PUT", path, definition).status == 201
     guard = {"flags": True, "approvals": 1, "environments": [prod]}
     assert node.rest.ask("PUT", "guards/" + name, guard).status == 201
 

@@ -38,7 +38,8 @@ class AppTest(ProjectTest):
 
     @classmethod
     def set_flag(cls, name, flag, environment="staging"):
-        return cls.root.put("flags/%s?environment=%s" % (name, environment), flag)["definition"]
+        return cls.root.put("flags/%s?environment=%s&force=true" % (name, environment),
+                            flag)["definition"]
 
     def temporary_flag(self, name, flag):
         self.addCleanup(self.root.delete, "flags/%s?environment=staging&force=true" % name)

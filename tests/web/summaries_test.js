@@ -9,7 +9,8 @@ module.exports = {
       "summary-all": { percentage: 100 },
       "summary-half": { percentage: 50 },
     };
-    for (const [key, value] of Object.entries(flags)) await api("PUT", `flags/${key}`, value);
+    for (const [key, value] of Object.entries(flags))
+      await api("PUT", `flags/${key}?force=true`, value);
     const page = await open("#/flags?find=summary-&filter=some");
     await row(page, "summary-half").waitFor();
     assert.strictEqual(await rows(page).count(), 1);

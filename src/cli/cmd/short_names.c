@@ -418,8 +418,9 @@ static int expand(struct options *o, struct arena *arena)
     else if (option_text_if_declared(o, "environment"))
         status = cli_error(EXIT_USAGE, "-e and --namespace exclude each other, because only the "
                                        "project's own secrets have environments");
-    if (status == EXIT_DONE && find_flag_list(o) >= 0)
-        status = expand_option(o, find_flag_list(o), arena);
+    for (int i = 0; i < VERB_OPTIONS_MAX && o->verb->options[i] && status == EXIT_DONE; i++)
+        if (o->verb->options[i]->type == OPTION_LIST && o->verb->options[i]->names == NAMES_FLAG)
+            status = expand_option(o, i, arena);
     if (kind == NAMES_SECRET || kind == NAMES_SERVICE)
         drop_environment(o);
     return status;

@@ -4,6 +4,7 @@
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
+#include "core/project/project.h"
 
 /* State for looking up flags and shared rules, either as the cluster has them now or, if `after` is
  * set, as they will be once the directory is applied. */
@@ -70,9 +71,14 @@ bool directory_flag_has_variant(const struct jdoc *flag, struct span variant)
                     : flag && (span_is(variant, "on") || span_is(variant, "off"));
 }
 
+/* Of the segments that cannot be read, only a project's is likely to exist outside the files. */
 static bool has_segment(struct view *v, struct span environment, struct span name)
 {
-    return find_value(v, KIND(SEGMENT), ARENA_JOIN(v->arena, environment, SPAN("/"), name)).len;
+    bool uncertain = v->uncertain;
+    struct span value =
+        find_value(v, KIND(SEGMENT), ARENA_JOIN(v->arena, environment, SPAN("/"), name));
+    v->uncertain = project_name_of(name).len ? v->uncertain : uncertain;
+    return value.len;
 }
 
 static bool has_target(struct view *v, struct span at, struct target t)

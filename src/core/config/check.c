@@ -770,7 +770,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
     bool accepted = c->consent->accepted;
-    if (c->consent->batch_step || (accepted && (c->consent->rollout || c->consent->forced)) ||
+    if (c->consent->batch_step || (accepted && (c->consent->rollout || c->consent->forced || c->consent->restores_all)) ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;

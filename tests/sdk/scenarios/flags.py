@@ -42,7 +42,8 @@ def await_result(app, driver, flag, context=ANN, **wanted):
 def put_flag(app, name, environment=None, **definition):
     if "targeting" in definition:
         definition.update(variants=dict(on=True, off=False), defaultVariant="off")
-    app.call("PUT", f"/v1/flags/{name}?environment={environment or app.language}", definition)
+    app.call("PUT", f"/v1/flags/{name}?environment={environment or app.language}&force=true",
+             definition)
 
 
 @sdk_scenario
@@ -134,7 +135,7 @@ def store_accepted(cluster, flags):
     """Writes the flags that the server accepts, and returns their names."""
     def store(names):
         try:
-            cluster.call("POST", "/v1/txn?environment=random", dict(changes=[
+            cluster.call("POST", "/v1/txn?environment=random&force=true", dict(changes=[
                 dict(kind="flag", key=name, value=flags[name]) for name in names]))
             return names
         except AssertionError as refusal:
