@@ -1,6 +1,6 @@
 // The difference of two texts, line by line; of JSON by its values, whatever the order of members.
 import { h } from "./dom.js";
-import {describeCondition, flagInWords, isFlag} from "./flag_model.js";
+import { describeCondition, flagInWords, isFlag } from "./flag_model.js";
 import { exact } from "./http.js";
 import { textOf } from "./value.js";
 
@@ -121,20 +121,20 @@ export function diffView(before, after, { json = false } = {}) {
 }
 
 /** Of two {type, value}, either of which may be missing. Words come first for a flag or segment. */
-export function valueDiff(before, after, flag, segment = false)
-{
-    const sides = [ before, after ].map((v) => (v?.value === undefined ? null : v));
-    if (sides.every((v) => v?.type) && before.type !== after.type &&
-        textOf(before) === textOf(after))
-        return h("p", { class : "hint" }, `Only the type differs: ${before.type} → ${after.type}.`);
-    const plain = diffView(...sides.map((v) => v && textOf(v)), {
-        json : sides.every((v) => !v || v.type === "json"),
-    });
-    const words = flag && sides.every((v) => !v || isFlag(v.value))
-                      ? sides.map((v) => v && flagInWords(v.value))
-                  : segment ? sides.map((v) => v && describeCondition(v.value?.condition))
-                            : [];
-    return words[0] === words[1]
-               ? plain
-               : [ diffView(...words), h("details", {}, h("summary", {}, "As JSON"), plain) ];
+export function valueDiff(before, after, flag, segment = false) {
+  const sides = [before, after].map((v) => (v?.value === undefined ? null : v));
+  if (sides.every((v) => v?.type) && before.type !== after.type && textOf(before) === textOf(after))
+    return h("p", { class: "hint" }, `Only the type differs: ${before.type} → ${after.type}.`);
+  const plain = diffView(...sides.map((v) => v && textOf(v)), {
+    json: sides.every((v) => !v || v.type === "json"),
+  });
+  const words =
+    flag && sides.every((v) => !v || isFlag(v.value))
+      ? sides.map((v) => v && flagInWords(v.value))
+      : segment
+        ? sides.map((v) => v && describeCondition(v.value?.condition))
+        : [];
+  return words[0] === words[1]
+    ? plain
+    : [diffView(...words), h("details", {}, h("summary", {}, "As JSON"), plain)];
 }

@@ -98,11 +98,9 @@ export async function openDrafts(kind, project) {
   changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
   all.forEach((d, i) => {
     for (const x of changes[i] || []) {
-        if ([ "environment", "schema", "segment" ].includes(x.kind))
-            continue;
-        const id = `${x.environment || d.environment}/${x.key}`;
-        if ((x.kind === "flag") === (kind === "flag"))
-            found.set(id, [...(found.get(id) || []), d ]);
+      if (["environment", "schema", "segment"].includes(x.kind)) continue;
+      const id = `${x.environment || d.environment}/${x.key}`;
+      if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
     }
   });
   return found;
@@ -220,10 +218,10 @@ function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack }) 
   const approved = state === "open" && a?.given.length >= Math.max(1, a?.needed);
   return approved ? chip("approved", "good") : chip(state, TONES[state]);
 }
-const nameOf = (d, x) => x.kind === "environment" || x.kind === "schema"
-                             ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
-                             : `${x.kind === "segment" ? "segment " : ""}${
-                                   x.key ?? "segments"} in ${x.environment || d.environment}`;
+const nameOf = (d, x) =>
+  x.kind === "environment" || x.kind === "schema"
+    ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
+    : `${x.kind === "segment" ? "segment " : ""}${x.key ?? "segments"} in ${x.environment || d.environment}`;
 const changesOf = (d) =>
   d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");
 

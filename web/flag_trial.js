@@ -203,18 +203,18 @@ export function trial(name, environment, lookUp, mark) {
       refill(result, explanation(d, answer, probe.variant, typed, unmet));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
-        // Trying a definition requires read permission on its prerequisites and segments. The
-        // published definition does not, so fall back to it.
-        const published =
-            /** @type {any} */ (e).status === 403 &&
-            (await call("POST", url, { context : context() }).catch(() => null));
-        if (published) {
-            scope.textContent = "as published";
-            return refill(
-                result,
-                h("p", { class : "result" }, `Result: ${published.variant ?? "no variant"}`),
-                published.trace.map(sentence).join(" "),
-            );
+      // Trying a definition requires read permission on its prerequisites and segments. The
+      // published definition does not, so fall back to it.
+      const published =
+        /** @type {any} */ (e).status === 403 &&
+        (await call("POST", url, { context: context() }).catch(() => null));
+      if (published) {
+        scope.textContent = "as published";
+        return refill(
+          result,
+          h("p", { class: "result" }, `Result: ${published.variant ?? "no variant"}`),
+          published.trace.map(sentence).join(" "),
+        );
       }
       refill(result, h("p", { class: "problem" }, /** @type {Error} */ (e).message));
     }

@@ -397,26 +397,21 @@ export async function flags(view) {
   grid.filters.after(pickers);
   list.node.classList.add("tall");
   view.root.append(
-      head(
-          titleIn(view, "Flags"),
-          "",
-          menu(
-              "More",
-              [
-                  [ "Segments…", () => manageSegments(project, names, current()) ],
-                  writes && [ "Import…", bring ],
-                  writes &&
-                      [
-                          "Roll back…", () => rollback("flag", writable, current(), prefix, project)
-                      ],
-                  manageEntry(),
-              ]),
-          writes && addButton("New flag", make),
-          ),
-      grid.bar,
-      grid.notice,
-      list.node,
-      footnote,
+    head(
+      titleIn(view, "Flags"),
+      "",
+      menu("More", [
+        ["Segments…", () => manageSegments(project, names, current())],
+        writes && ["Import…", bring],
+        writes && ["Roll back…", () => rollback("flag", writable, current(), prefix, project)],
+        manageEntry(),
+      ]),
+      writes && addButton("New flag", make),
+    ),
+    grid.bar,
+    grid.notice,
+    list.node,
+    footnote,
   );
   if (writes) view.keys.n = make;
   list.choose(view.get("row"));

@@ -15,17 +15,16 @@ const alive = (v) => (v && !v.deleted ? v : null);
 
 /** A page of versions, newest first, from a revision back. */
 export async function versions(kind, key, environment, revision = 0, limit = PAGE) {
-    const page = await get(
-        kind === "flag" || kind === "segment"
-            ? urlOf(kind, key, environment, { history : true, revision : revision || "" })
-            : urlOf(kind, key, environment, { limit, revision : revision || "" })
-                  .replace(
-                      "/config/",
-                      "/history/",
-                      ),
-    );
-    const items = page.items.filter((x) => !revision || x.revision <= revision);
-    return {...page, items : items.map((x) => normalized(kind, x, environment)) };
+  const page = await get(
+    kind === "flag" || kind === "segment"
+      ? urlOf(kind, key, environment, { history: true, revision: revision || "" })
+      : urlOf(kind, key, environment, { limit, revision: revision || "" }).replace(
+          "/config/",
+          "/history/",
+        ),
+  );
+  const items = page.items.filter((x) => !revision || x.revision <= revision);
+  return { ...page, items: items.map((x) => normalized(kind, x, environment)) };
 }
 
 /** A change in a few words, such as "20 → 5". */

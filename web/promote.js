@@ -35,10 +35,8 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
   // A dry run of a draft passes the guards, which the review then explains.
   const planOf = (/** @type {object} */ body) =>
     post(body, { dry_run: "draft", confirm: true, force: true });
-  const isNamed = (/** @type {any} */ x) => (x.kind === "flag"     ? flags
-                                             : x.kind === "config" ? configs
-                                                                   : [])
-                                                ?.includes(x.key);
+  const isNamed = (/** @type {any} */ x) =>
+    (x.kind === "flag" ? flags : x.kind === "config" ? configs : [])?.includes(x.key);
 
   /** @param {any} found the server's list of differences */
   function differences(found) {
@@ -46,15 +44,12 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     const items = found.items.filter((/** @type {any} */ x) => !(configs || flags) || isNamed(x));
     const copies = items.filter((x) => x.change !== "removed");
     ticked = new Set(copies.filter(isNamed));
-    const boxes = items.map(
-        (x) => checkbox(
-            [
-                cut(x.key), x.kind !== "config" && hint(x.kind),
-                x.change === "removed" && hint("delete")
-            ],
-            ticked.has(x),
-            (on) => (on ? ticked.add(x) : ticked.delete(x)),
-            ),
+    const boxes = items.map((x) =>
+      checkbox(
+        [cut(x.key), x.kind !== "config" && hint(x.kind), x.change === "removed" && hint("delete")],
+        ticked.has(x),
+        (on) => (on ? ticked.add(x) : ticked.delete(x)),
+      ),
     );
     const tickAll = (/** @type {boolean} */ on) =>
       items.forEach((x, i) => {
@@ -91,12 +86,8 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     if (!ticked.size) throw new Error("Tick the configs and flags to promote.");
     const all = [...ticked],
       keys = (/** @type {string} */ kind) => all.filter((x) => x.kind === kind).map((x) => x.key);
-    const prune = all.some((x) => x.change === "removed"), body = {
-        configs : keys("config"),
-        flags : keys("flag"),
-        segments : keys("segment"),
-        prune
-    };
+    const prune = all.some((x) => x.change === "removed"),
+      body = { configs: keys("config"), flags: keys("flag"), segments: keys("segment"), prune };
     const plan = await planOf(body).catch(withFaults);
     if (!plan.changed) throw new Error(plan.warnings?.join(" ") || "These no longer differ.");
     return orStay(

@@ -30,9 +30,9 @@ export const TXN_MAX = 60; // changes of one transaction that has a reason
 const SHOWN_MAX = 200,
   TITLE_MAX = 200; // bytes
 const TITLES = {
-    flagset : () => "Shared segments",
-    schema : (key) => `Schema of ${key}`,
-    segment : (key) => `Segment ${key}`,
+  flagset: () => "Shared segments",
+  schema: (key) => `Schema of ${key}`,
+  segment: (key) => `Segment ${key}`,
 };
 const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
 
@@ -135,19 +135,21 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
         ? `no longer inherits from ${parent}`
         : "new";
   return h(
-      "div",
-      { class : "group change" },
-      h(
-          "p",
-          {},
-          h("b", {}, TITLES[kind]?.(key) ?? key),
-          hint(
-              `${environment ? ` in ${environment}` : ""}, ${what}`,
-              before?.type && after?.type && before.type !== after.type &&
-                  `, ${before.type} → ${after.type}`,
-              ),
-          ),
-      valueDiff(before, after, kind === "flag", kind === "segment"),
+    "div",
+    { class: "group change" },
+    h(
+      "p",
+      {},
+      h("b", {}, TITLES[kind]?.(key) ?? key),
+      hint(
+        `${environment ? ` in ${environment}` : ""}, ${what}`,
+        before?.type &&
+          after?.type &&
+          before.type !== after.type &&
+          `, ${before.type} → ${after.type}`,
+      ),
+    ),
+    valueDiff(before, after, kind === "flag", kind === "segment"),
   );
 }
 

@@ -70,11 +70,14 @@ export const canFlags = (verb, environment, prefix = "") =>
 export const secretKey = (namespace, path) => `confman/secret/${namespace}/${path}`;
 
 /** The same for an item of a change. */
-export const can = (verb, {kind, environment, key}) =>
-    kind === "flagset" ? may("write", `confman/flagset/${environment}`)
-    : kind === "environment" ? may("write", `confman/env/${key}`)
-    : kind === "segment" ? canFlag(verb, environment, `${key}/segment`)
-                         : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
+export const can = (verb, { kind, environment, key }) =>
+  kind === "flagset"
+    ? may("write", `confman/flagset/${environment}`)
+    : kind === "environment"
+      ? may("write", `confman/env/${key}`)
+      : kind === "segment"
+        ? canFlag(verb, environment, `${key}/segment`)
+        : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
 
 // Every project's roles read "application/" and "NAME.", but a team's configs are below "NAME/".
 const isMinor = (prefix) => prefix === "application/" || prefix.endsWith(".");

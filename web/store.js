@@ -15,14 +15,14 @@ export const escapePath = (key) =>
     ? encodeURIComponent(key)
     : key.split("/").map(encodeURIComponent).join("/");
 export const urlOf = (kind, key, environment, more = {}) =>
-    `/v1/${kind === "flag" || kind === "segment" ? `${kind}s` : "config"}/` +
-    `${escapePath(key)}?${queryOf({environment, ...more})}`;
+  `/v1/${kind === "flag" || kind === "segment" ? `${kind}s` : "config"}/` +
+  `${escapePath(key)}?${queryOf({ environment, ...more })}`;
 
 /** A flag in the shape of a config. */
 export const normalized = (kind, x, environment) =>
-    kind === "flag" || kind === "segment"
-        ? {...x, key : x.name ?? x.flag, environment, type : "json", value : x.definition}
-        : x;
+  kind === "flag" || kind === "segment"
+    ? { ...x, key: x.name ?? x.flag, environment, type: "json", value: x.definition }
+    : x;
 
 /** The environment and those it inherits from, nearest first. */
 export function chainOf(known, name) {
