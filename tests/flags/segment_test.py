@@ -35,7 +35,7 @@ class Case(ProjectTest):
         self.assertEqual(done.returncode, status, done)
         return done.stdout + done.stderr
 
-    def gets(self, flag: str, environment: str, *ids: str, **context: str) -> list:
+    def gets(self, flag: str, environment: str, *ids: str | int, **context: str) -> list:
         path = f"flags/{self.name}.{flag}:evaluate?environment={environment}"
         return [self.team.rest["viewer"].post(
             path, dict(context=dict(context, targetingKey=user))).get("value") for user in ids]
@@ -70,10 +70,10 @@ class ReviewTest(Case):
 
         for who in ("developer", "owner"):
             self.cli("segment set testers --users bob -e prod", who=who, status=1)
-        self.cli("segment set testers --users bob -e prod --draft")
+        self.cli("segment set testers --users bob,42 -e prod --draft")
         self.assertEqual(self.gets("cart", "prod", "ann", "bob"), [True, False])
         self.publish()
-        self.assertEqual(self.gets("cart", "prod", "ann", "bob"), [False, True])
+        self.assertEqual(self.gets("cart", "prod", "ann", "bob", 42), [False, True, True])
 
     def test_a_promotion_replaces_a_segment_only_by_name(self) -> None:
         self.start("dev")
