@@ -75,7 +75,7 @@ export function ends(ms) {
   return h("time", { datetime: iso(ms), title: new Date(ms).toLocaleString() }, words);
 }
 
-export const told = (name, key) =>
+export const told = (name, key, isPublic = false) =>
   dialog({
     title: `The new key of ${name}`,
     wide: true,
@@ -88,8 +88,17 @@ export const told = (name, key) =>
         h("pre", { class: "grow" }, key),
         copyButton(key, "The key"),
       ),
-      h("p", { class: "hint" }, "Use it like a token:"),
-      h("pre", {}, `curl -H "Authorization: Bearer $KEY" ${location.origin}/v1/me`),
+      h(
+        "p",
+        { class: "hint" },
+        isPublic ? "It is safe in a page, and evaluates only public flags:" : "Use it like a token:",
+      ),
+      h(
+        "pre",
+        {},
+        `curl -H "Authorization: Bearer $KEY" ${isPublic ? "-X POST " : ""}${location.origin}` +
+          (isPublic ? "/ofrep/v1/evaluate/flags" : "/v1/me"),
+      ),
     ],
   });
 

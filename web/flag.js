@@ -3,7 +3,7 @@ import { overtaken } from "./config_editor.js";
 import { h, button, complain, debounced, menu, plural, refill, sentence, since } from "./dom.js";
 import { draftBanners, openDrafts } from "./drafts.js";
 import { currentEnvironment, environmentSwitch, environments, readable } from "./environments.js";
-import { aboutOf } from "./flag_about.js";
+import { aboutOf, isPublic } from "./flag_about.js";
 import { validate } from "./flag_conditions.js";
 import { FlagForm } from "./flag_form.js";
 import {
@@ -228,6 +228,7 @@ export async function flag(view) {
     update(
       notices,
       aboutOf(d).description && h("p", { class: "description" }, aboutOf(d).description),
+      isPublic(d) && h("p", { class: "hint" }, "Public: anyone can see its name and values."),
       stale() && overtaken(base, now(), discard),
       !writes &&
         banner(

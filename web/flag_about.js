@@ -1,6 +1,6 @@
-// The description, owner and tags of a flag. They do not affect its evaluation.
+// The description, owner, tags and public mark of a flag. They do not affect its evaluation.
 import { h, field } from "./dom.js";
-import { input } from "./parts.js";
+import { checkbox, input } from "./parts.js";
 
 /** @type {(x: any) => string} */
 const textOf = (x) => (typeof x === "string" ? x : "");
@@ -14,6 +14,15 @@ export const aboutOf = (d) => ({
   tags: splitTags(textOf(d?.metadata?.tags)),
 });
 
+/** @type {(d: any) => boolean} */
+export const isPublic = (d) => d?.metadata?.public === true;
+
+/** @type {(d: any, name: string, value: any) => object} */
+const withMetadata = (d, name, value) => {
+  const metadata = { ...d.metadata, [name]: value };
+  return { metadata: Object.values(metadata).some((x) => x !== undefined) ? metadata : undefined };
+};
+
 /**
  * Returns the fields of the definition that change if `name` is set to `text`; a field that becomes
  * undefined is to be removed. Metadata is sent with every evaluation, so a description goes there
@@ -24,12 +33,11 @@ const changeOf = (d, name, text) => {
   const value = (name === "tags" ? splitTags(text).join(", ") : text.trim()) || undefined;
   if (name === "description" && (textOf(d.description) || !textOf(d.metadata?.description)))
     return { description: value };
-  const metadata = { ...d.metadata, [name]: value };
-  return { metadata: Object.values(metadata).some((x) => x !== undefined) ? metadata : undefined };
+  return withMetadata(d, name, value);
 };
 
 /**
- * Returns the three form fields.
+ * Returns the form fields.
  * @param {() => any} definition @param {(fields: object) => any} changed
  */
 export function aboutFields(definition, changed) {
@@ -45,8 +53,11 @@ export function aboutFields(definition, changed) {
     h(
       "div",
       { class: "fields" },
-      labelled("Owner", owner, "Clients can see the owner and tags."),
+      labelled("Owner", owner, "Applications can see the owner and tags."),
       labelled("Tags", tags.join(", "), "Separate them with commas."),
+    ),
+    checkbox("Public: browsers and phones can evaluate it", isPublic(definition()), (on) =>
+      changed(withMetadata(definition(), "public", on || undefined)),
     ),
   ];
 }

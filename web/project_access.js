@@ -2,7 +2,7 @@
 import { GRACE, LASTS, ends, told } from "./accounts.js";
 import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
-import { addButton, card, cut, hint, input, padded, rowButton, select } from "./parts.js";
+import { addButton, card, checkbox, cut, hint, input, padded, rowButton, select } from "./parts.js";
 import { labelled, mayManage, projectPath } from "./scope.js";
 
 /** @typedef {import("./scope.js").Project} Project */
@@ -102,6 +102,20 @@ export function membersCard(project, changed) {
   );
 }
 
+/** @type {(box: HTMLInputElement) => string[]} */
+const originsIn = (box) => box.value.split(/[\s,]+/).filter(Boolean);
+/** @type {(box: HTMLInputElement) => HTMLElement} */
+const originsField = (box) =>
+  field("Origins", box, "Such as https://shop.example. Separate them with commas. Phones need none.");
+
+/** @type {(key: import("./scope.js").Key) => string} */
+function useOf({ role, environment, origins = [] }) {
+  const pages = origins.join(", ");
+  if (role === "public") return `public in ${environment}, for ${pages || "no web page"}`;
+  const use = environment ? `application in ${environment}` : "CI";
+  return pages ? `${use}, also for ${pages} until it is rotated` : use;
+}
+
 /** @param {Project} project @param {() => any} changed */
 export function keysCard(project, changed) {
   const path = `${projectPath(project.name)}/keys`;
@@ -122,23 +136,41 @@ export function keysCard(project, changed) {
     });
     if (!made) return;
     changed();
-    await told(made.name, made.key);
+    await told(made.name, made.key, made.role === "public");
   }
   function add() {
     const use = select("", [...labelled(project, project.environments), ["", "CI"]], "?"),
-      name = input();
+      name = input(),
+      origins = input(),
+      pages = h("div", { hidden: true }, originsField(origins));
+    const mark = checkbox("Public: for browsers and phones", false, (on) => (pages.hidden = !on));
     return issue(
       { title: `New key of ${project.name}`, action: "Create key" },
       [
         field("For", use, "An application reads one environment. CI plans and applies changes."),
-        field("Name", name, "Empty: the name of the environment, or ci"),
+        mark,
+        pages,
+        field("Name", name, "Empty: the name of the environment, public-ENVIRONMENT, or ci"),
       ],
       "",
       () => ({
         ...(use.value ? { environment: use.value } : { role: "ci" }),
+        ...(pages.hidden ? {} : { role: "public", origins: originsIn(origins) }),
         name: name.value || undefined,
       }),
     );
+  }
+  /** @param {string} key @param {string[]} before */
+  async function setOrigins(key, before) {
+    const box = input(before.join(", "));
+    const done = await dialog({
+      title: `Origins of the key ${key}`,
+      action: "Save",
+      body: originsField(box),
+      submit: () =>
+        call("POST", `${path}?${queryOf({ key, action: "set" })}`, { origins: originsIn(box) }),
+    });
+    if (done) changed();
   }
   /** @param {string} key */
   function rotate(key) {
@@ -156,21 +188,20 @@ export function keysCard(project, changed) {
     if (await confirmRemoval(`the key ${key}`, text, `${path}?${queryOf({ key })}`))
       (note(`The key ${key} is removed.`), changed());
   }
-  const rows = (project.keys ?? []).map(({ name, environment, expires_at_ms }) =>
-    h(
+  const rows = (project.keys ?? []).map((key) => {
+    const { name, role, origins = [], expires_at_ms } = key;
+    return h(
       "li",
       {},
-      described(
-        name,
-        environment ? `application in ${environment}` : "CI",
-        expires_at_ms && [", ", ends(expires_at_ms)],
-      ),
+      described(name, useOf(key), expires_at_ms && [", ", ends(expires_at_ms)]),
       mayManage(project) && [
+        role === "public" &&
+          rowButton("Origins…", () => setOrigins(name, origins), `Origins of the key ${name}`),
         rowButton("Rotate…", () => rotate(name), `Rotate the key ${name}`),
         rowButton("Remove…", () => remove(name), `Remove the key ${name}`),
       ],
-    ),
-  );
+    );
+  });
   return listCard(
     "Keys",
     rows,

@@ -9,7 +9,8 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
  *   service_namespaces: Record<string, string>, version: number, role?: string,
  *   members?: Member[], keys?: Key[]}} Project
  * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member
- * @typedef {{name: string, role: string, environment?: string, expires_at_ms?: number}} Key
+ * @typedef {{name: string, role: string, environment?: string, origins?: string[],
+ *   expires_at_ms?: number}} Key
  */
 
 /** @type {(name: string) => string} */

@@ -65,7 +65,10 @@ project member add team ann --as viewer
 project member list team
 project member remove team ann
 project key add team --environment child
+project key add team --environment child --public --origin https://a.example
+project key set team public-child --origin https://b.example
 project key list team
+project key remove team public-child
 project key rotate team ci
 project key remove team ci
 project delete other

@@ -80,7 +80,8 @@ def configs_and_flags_are_as_written(world, step):
         for item in world.root.get(f"flags?own=true&environment={env}")["flags"]:
             flag = item["definition"]
             found[env, item["name"]] = Flag(flag.get("percentage", 0), flag.get("target_users", ()),
-                                            flag.get("kill", False))
+                                            flag.get("kill", False),
+                                            public=flag.get("metadata", {}).get("public", False))
     expect_equal("the stored values", found, world.m.values)
 
 
@@ -140,7 +141,8 @@ def revoked_credentials_fail(world, step):
         if any(answer.status == 200 for answer in answers):
             raise Violation("a revoked credential works", (who, api, [a.status for a in answers]))
     expect_equal("which keys expire", {
-        key["user"]: "expires_at_ms" in key for key in world.root.get("projects/shop")["keys"]},
+        key["user"]: "expires_at_ms" in key for key in world.root.get("projects/shop")["keys"]
+        if key["role"] != "public"},
         {user_name(who): user.expires for who, user in world.m.users.items() if "shop--" in who})
 
 

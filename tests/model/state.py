@@ -37,6 +37,7 @@ class Flag(NamedTuple):
     percentage: int = 0     # 0 or 100, so that the model needs no hash
     users: tuple = ()
     off: bool = False
+    public: bool = False
 
     def serves(self, user):
         return not self.off and (self.percentage == 100 or user in self.users)

@@ -143,11 +143,12 @@ class World(contextlib.ExitStack):
         self.revoked = []       # (user, API, token)
         self.revisions = []     # for each entry of m.past
         self.drafts, self.rollout = {}, None    # the server's IDs
-        self.apps = {}
+        self.apps, self.public_keys = {}, {}
 
     def start(self):
         self.node = self.enter_context(sealed_node(args=(
             "--bcrypt-cost", "4", "--auth-token-ttl", "3600", "--rollout-step-ms", "20",
+            "--public-rate", "10000",
             "--vault-listen", f"127.0.0.1:{free_port()}")))
         self.folder = pathlib.Path(self.node.folder)
         self.rest, self.vault = self.node.rest, self.node.vault_api
@@ -198,6 +199,9 @@ class World(contextlib.ExitStack):
                                                 token=self.tokens[owner])["key"])
             role = f"{'ci' if kind == 'ci' else 'app-' + kind}@{project}"
             m.users[who] = User(frozenset([role]), holders=frozenset([owner]))
+        for env in ("dev", "prod"):
+            self.public_keys[env] = root.post("projects/shop/keys",
+                                              dict(role="public", environment=env))["key"]
         root.put("service-accounts/tool", dict(roles=["reader"]))
         self.keep_token("tool", root.post("service-accounts/tool?action=key", {})["key"])
         m.users["tool"] = User(frozenset(["reader"]))

@@ -31,7 +31,7 @@ struct span account_user(struct span name, struct arena *arena)
 
 /* ---- the record ---- */
 
-static struct auth_names read_holders(const json_t *list, struct arena *arena)
+static struct auth_names read_names(const json_t *list, struct arena *arena)
 {
     struct auth_names names = { NULL, json_array_size(list) };
     if (json_is_array(list))
@@ -56,7 +56,8 @@ static bool read_key(const json_t *v, struct arena *arena, struct account_key *o
     out->created_ms = jsonr_get_integer(v, "created_ms");
     out->expires_ms = jsonr_get_integer(v, "expires_ms");
     out->lifetime_ms = jsonr_get_integer(v, "lifetime_ms");
-    out->holders = read_holders(json_object_get(v, "holders"), arena);
+    out->holders = read_names(json_object_get(v, "holders"), arena);
+    out->cors = jsonr_get_bool(v, "cors");
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
 
@@ -71,6 +72,10 @@ enum err account_read(struct span value, struct arena *arena, struct account *ou
     bool ok = json_is_array(keys) && json_array_size(keys) <= ACCOUNT_KEYS_MAX;
     out->disabled = !json_is_false(json_object_get(json, "disabled"));
     out->revoked_lifetime_ms = jsonr_get_integer(json, "revoked_lifetime_ms");
+    if (jsonr_get_text(json, "public").len) {
+        out->public_environment = arena_copy(arena, jsonr_get_text(json, "public"));
+        out->origins = read_names(json_object_get(json, "origins"), arena);
+    }
     for (size_t i = 0; ok && i < json_array_size(keys); i++)
         ok = read_key(json_array_get(keys, i), arena, &out->keys[out->n++]);
     json_decref(json);
@@ -108,10 +113,13 @@ void account_write(const struct account *a, struct buf *out)
         jsonw_put_number_if_set(&w, "lifetime_ms", k->lifetime_ms);
         if (k->holders.items)
             jsonw_put_texts(&w, "holders", k->holders.items, k->holders.n);
+        jsonw_put_bool_if_set(&w, "cors", k->cors);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
     jsonw_put_number_if_set(&w, "revoked_lifetime_ms", a->revoked_lifetime_ms);
+    jsonw_put_text_if_set(&w, "public", a->public_environment);
+    jsonw_put_texts_if_set(&w, "origins", a->origins.items, a->origins.n);
     jsonw_object_end(&w);
     buf_close(&hash);
 }
@@ -143,7 +151,12 @@ void account_limit_key(struct account_key *k, int64_t until_ms)
 
 bool account_token_split(struct span token, struct span *name, struct span *id, struct span *secret)
 {
-    struct span front = SPAN(ACCOUNT_TOKEN_PREFIX);
+    return account_token_split_after(SPAN(ACCOUNT_TOKEN_PREFIX), token, name, id, secret);
+}
+
+bool account_token_split_after(struct span front, struct span token, struct span *name,
+                               struct span *id, struct span *secret)
+{
     size_t tail = 1 + ACCOUNT_ID + 1 + ACCOUNT_SECRET;
     if (!span_starts(token, front) || token.len <= front.len + tail ||
         token.len > ACCOUNT_TOKEN_MAX)

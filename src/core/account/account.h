@@ -35,6 +35,7 @@ struct account_key {
     /* The users who can have seen it: the one who created it, and the holders of that user's own
      * keys. `items` is NULL for a key of release 0.4 (account_recover_holders). */
     struct auth_names holders;
+    bool cors; /* This key of release 0.4 may evaluate flags from the pages of --cors. */
 };
 
 struct account {
@@ -43,7 +44,15 @@ struct account {
     size_t n;
     /* The lifetime of the last key, if all keys have been revoked. Otherwise 0. */
     int64_t revoked_lifetime_ms;
+    /* Only if its keys are public (public.h): their environment, and the pages allowed. */
+    struct span public_environment;
+    struct auth_names origins;
 };
+
+static inline bool account_is_public(const struct account *a)
+{
+    return a->public_environment.len > 0;
+}
 
 bool account_name_good(struct span name);
 /* ERR_CORRUPT: account_write did not write it. jansson's thread only. */
@@ -62,6 +71,9 @@ void account_limit_key(struct account_key *k, int64_t until_ms);
 /* The parts of a token; false: it is none. */
 bool account_token_split(struct span token, struct span *name, struct span *id,
                          struct span *secret);
+/* The same for a token with another prefix. */
+bool account_token_split_after(struct span front, struct span token, struct span *name,
+                               struct span *id, struct span *secret);
 /* Whose secret has this hash, as far as it counts at that time; NULL: none. */
 const struct account_key *account_find(const struct account *a, struct span id,
                                        const uint8_t hash[ACCOUNT_HASH], int64_t now_ms);

@@ -1,6 +1,7 @@
 /* Merges the old and new definitions of a flag into one flagd definition, so that confman and
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
+#include "core/flagset/public.h"
 #include "base/format.h"
 #include <float.h>
 
@@ -404,6 +405,9 @@ const char *flagset_build_conditional(struct span before, struct span after, str
     bool new_splits = flagset_may_split(&new->plain);
     if (!field_is_equal(old, new, "prerequisites"))
         return "prerequisites cannot change in a rollout";
+    if (flagset_is_public(before, arena) != flagset_is_public(after, arena))
+        return "a rollout cannot make a flag public or private; keep its mark, or change that "
+               "first";
     if (!field_is_equal(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
         return "bucketing cannot change in a rollout";
     struct span common = span_is(new->first, "null") ? new->first : old->first;

@@ -5,6 +5,7 @@
 #include "base/map.h"
 #include "base/text.h"
 #include "core/flagset/flagset_int.h"
+#include "core/flagset/public.h"
 
 enum { WHOLE = 10000, WORDS_MAX = 60 /* bytes of a rule or a variant's name in a description */ };
 
@@ -457,8 +458,8 @@ static bool stays_short(const struct plan *p, double percentage)
            !means_on(p, p->fallback);
 }
 
-const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
-                           struct arena *arena)
+static const char *update_targeting(struct span *definition, const struct jdoc *change,
+                                    struct span project, struct arena *arena)
 {
     struct span text = definition->len ? *definition : SPAN("{}");
     struct update u;
@@ -486,4 +487,13 @@ const char *flagset_update(struct span *definition, const struct jdoc *change, s
                             { "target_users", users } };
     *definition = flagset_edit(&stored, edits, 2, arena);
     return NULL;
+}
+
+const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
+                           struct arena *arena)
+{
+    bool only_marks = jdoc_get(change, FLAG_PUBLIC) && !jdoc_get(change, "percentage") &&
+                      !jdoc_get(change, "users") && !jdoc_get(change, "rules");
+    const char *refusal = only_marks ? NULL : update_targeting(definition, change, project, arena);
+    return refusal ? refusal : flagset_update_public(definition, change, arena);
 }

@@ -57,7 +57,14 @@ const struct project_key *project_list_keys(const struct kv *kv, const struct au
         k->account = found.items[i];
         k->name = span_from(kv_key(k->account), prefix.len);
         k->user = account_user(project_key_account(project, k->name, arena), arena);
-        *n += project_key_of(auth, k->user, &k->role);
+        struct account a;
+        /* The search spares parsing the other keys. */
+        bool is_public = span_contains(kv_value(k->account), SPAN("\"public\":")) &&
+                         account_read(kv_value(k->account), arena, &a) == ERR_OK &&
+                         account_is_public(&a);
+        if (is_public)
+            k->role = (struct project_role){ project, PROJECT_PUBLIC, a.public_environment };
+        *n += is_public || project_key_of(auth, k->user, &k->role);
     }
     return keys;
 }
@@ -74,7 +81,7 @@ static const char *find_stranded_key(const struct kv *kv, const struct auth *aut
     const struct project_key *keys = project_list_keys(kv, auth, project, arena, &n);
     for (const struct project_key *k = keys; k < keys + n; k++)
         if (!after ||
-            (k->role.kind == PROJECT_APP && !project_has(after->environments, k->role.environment)))
+            (k->role.kind >= PROJECT_APP && !project_has(after->environments, k->role.environment)))
             return arena_format(arena,
                                 "the key %.*s would stop working; remove it first with confman "
                                 "project key remove %.*s %.*s",

@@ -117,14 +117,15 @@ enum project_role_kind {
     PROJECT_OWNER,
     PROJECT_CI,
     PROJECT_APP,
+    PROJECT_PUBLIC, /* the kind of a public key, which has no user and so holds no role */
     PROJECT_ROLE_KINDS
 };
-extern const char *const project_role_words[PROJECT_ROLE_KINDS]; /* "viewer", ..., "ci", "app" */
+extern const char *const project_role_words[PROJECT_ROLE_KINDS]; /* "viewer", ..., "public" */
 
 struct project_role {
     struct span project;
     enum project_role_kind kind;
-    struct span environment; /* only of PROJECT_APP */
+    struct span environment; /* only of PROJECT_APP and PROJECT_PUBLIC */
 };
 /* Splits "developer@shop" or "app-prod@shop". The project need not exist. */
 bool project_role_parse(struct span name, struct project_role *out);
@@ -141,6 +142,8 @@ bool project_own_role_of(const struct auth *auth, struct span user, struct span 
                          struct project_role *out);
 /* Returns the name of the service account of one of the project's keys. */
 struct span project_key_account(struct span project, struct span key, struct arena *arena);
+/* Returns the project that the name of a key's account starts with, or an empty span. */
+struct span project_of_key_account(struct span account);
 /* True if a user of this name is a project's key when it holds the role. */
 bool project_is_key_role(struct span user, const struct project_role *role);
 /* True if the user is a project's key; *out then has its role. The spans are valid until users or

@@ -8,7 +8,8 @@ _Static_assert(PROJECT_NAME_MAX + 2 + PROJECT_KEY_NAME_MAX <= (int)ACCOUNT_NAME_
                "a key is a service account");
 
 const char *const project_role_words[PROJECT_ROLE_KINDS] = { "viewer", "developer", "approver",
-                                                             "owner",  "ci",        "app" };
+                                                             "owner",  "ci",        "app",
+                                                             "public" };
 
 bool project_role_parse(struct span name, struct project_role *out)
 {
@@ -94,14 +95,19 @@ struct span project_key_account(struct span project, struct span key, struct are
     return ARENA_JOIN(arena, project, SPAN(PROJECT_KEY_SEPARATOR), key);
 }
 
+struct span project_of_key_account(struct span account)
+{
+    const uint8_t *end =
+        account.len ? memmem(account.data, account.len, PROJECT_KEY_SEPARATOR, 2) : NULL;
+    return end ? span_of(account.data, (size_t)(end - account.data)) : SPAN_NONE;
+}
+
 /* Returns the project that the name of a key's user starts with, or an empty span. */
 static struct span project_in_user(struct span user)
 {
     if (!span_starts(user, SPAN(ACCOUNT_USER_PREFIX)))
         return SPAN_NONE;
-    user = span_from(user, sizeof(ACCOUNT_USER_PREFIX) - 1);
-    const uint8_t *end = user.len ? memmem(user.data, user.len, PROJECT_KEY_SEPARATOR, 2) : NULL;
-    return end ? span_of(user.data, (size_t)(end - user.data)) : SPAN_NONE;
+    return project_of_key_account(span_from(user, sizeof(ACCOUNT_USER_PREFIX) - 1));
 }
 
 bool project_is_key_role(struct span user, const struct project_role *role)

@@ -518,7 +518,8 @@ void call_end(struct call *call, enum err e)
         if (e != ERR_OK)
             call_audit_refusal(call, e);
         call_finish(call, code, e == ERR_OK ? "" : why ? why : text);
-    } else if (call->begun && rest_is_event_stream(call->rest)) {
+    } else if (call->begun &&
+               (rest_is_event_stream(call->rest) || call_runs_until_client_disconnects(call))) {
         call_end_text_stream(call);
     } else {
         call_refuse_http(call, e, call->refusal);

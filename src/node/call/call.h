@@ -236,6 +236,8 @@ void call_end(struct call *call, enum err e); /* ends the call with the status f
 /* Ends a gRPC call with this status. Must be called at most once. */
 void call_finish(struct call *call, int code, const char *text);
 void call_answer_http(struct call *call, const struct http_answer *a);
+/* Lets every page read the response. The handler must check the request's origin itself. */
+void call_allow_any_origin(struct call *call);
 /* Responds with the error in the protocol's format. `detail` may be NULL. For
  * ERR_METHOD_NOT_ALLOWED it lists the allowed methods, and also becomes the Allow header. */
 void call_refuse_http(struct call *call, enum err e, const char *detail);
@@ -322,6 +324,7 @@ void conn_adopt_child_socket(struct node *n, int fd);
 void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
                       void *context);
 int64_t conn_count(const struct node *n);
+int64_t conn_count_max(const struct node *n);
 /* true if any bytes were sent in this loop iteration */
 bool conn_any_bytes_sent_this_loop_iteration(const struct node *n);
 void conn_close_all(struct node *n); /* discards unsent output */

@@ -75,6 +75,7 @@ struct hooks {
     const struct rest_handler *const *rest; /* indexed by enum rest_route */
     const struct http_api *apis;            /* tried in order; ends with an empty entry */
     const struct regional_hooks *regions;
+    bool (*public_request)(struct call *call, const struct http_request *r);
 
     bool (*vault_denies)(struct node *n, struct span user, const struct secret_access *access);
     bool (*vault_token_has_deny)(struct node *n, const struct bearer_token *t);

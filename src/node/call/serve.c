@@ -17,6 +17,11 @@ int64_t conn_count(const struct node *n)
     return n->state.serve->conn_count;
 }
 
+int64_t conn_count_max(const struct node *n)
+{
+    return n->state.serve->connections_max;
+}
+
 bool listen_is_port_used_by_client_listener(const struct node *n, uint16_t port)
 {
     const struct serve *s = n->state.serve;

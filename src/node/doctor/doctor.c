@@ -7,9 +7,11 @@
 #include "api/http/http.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/account/account.h"
 #include "core/config/config.h"
 #include "core/enroll/enroll.h"
 #include "core/keys/keys.h"
+#include "core/project/project.h"
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/dns/dns.h"
@@ -339,6 +341,40 @@ static void add_failing_lease(struct survey *s, struct node *n)
         s->cluster.failing_lease = (struct doctor_lease){ l.id, l.account, l.error };
 }
 
+static bool may_be_in_a_page(struct node *n, const struct kv_version *record)
+{
+    struct account a;
+    bool may = false;
+    if (!span_contains(kv_value(record), SPAN("\"cors\":true")) ||
+        account_read(kv_value(record), &n->turn, &a) != ERR_OK || a.disabled)
+        return false;
+    for (const struct account_key *k = a.keys; k < a.keys + a.n; k++)
+        may |= k->cors && (!k->expires_ms || k->expires_ms > loop_wall_ms(n->loop));
+    return may;
+}
+
+static void add_page_keys(struct survey *s, struct node *n)
+{
+    struct kv_range all = { .key = keys_prefix(KEYS_ACCOUNT),
+                            .range_end = keys_prefix_end(KEYS_ACCOUNT) };
+    struct kv_range_result found;
+    s->cluster.n_page_keys = 0;
+    if (!n->params.cors[0] || kv_range(n->machine.kv, &all, &n->turn, &found) != ERR_OK)
+        return;
+    const char **names = ARENA_ARRAY(&n->turn, const char *, found.n + 1);
+    s->cluster.page_keys = names;
+    for (size_t i = 0; i < found.n; i++) {
+        struct span name = span_from(kv_key(found.items[i]), all.key.len);
+        struct span project = project_of_key_account(name);
+        struct span record = project_record_key(project, &n->turn);
+        if (project.len && may_be_in_a_page(n, found.items[i]) &&
+            call_may_access_list_item(&s->request, call_acl_resource_for_key(CALL_READ, record)))
+            names[s->cluster.n_page_keys++] = arena_format(
+                &n->turn, "%.*s %.*s", SPAN_ARG(project),
+                SPAN_ARG(span_from(name, project.len + strlen(PROJECT_KEY_SEPARATOR))));
+    }
+}
+
 /* Returns an environment whose chain of parents has a cycle or is too long, or an empty span if
  * there is none.
  *
@@ -503,6 +539,7 @@ static void respond(struct survey *s)
     add_sinks_and_guards(s, n, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
+    add_page_keys(s, n);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
     doctor_run_diagnostics(c, &n->turn, &report);

@@ -634,6 +634,20 @@ static void check_dns_user(struct doctor_report *r)
                                user));
 }
 
+static void check_page_keys(struct doctor_report *r)
+{
+    const struct doctor_cluster *c = r->cluster;
+    if (c->n_page_keys)
+        add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
+            "Pages of --cors may use %zu of the projects' keys, which visitors can then read",
+            c->n_page_keys)
+            ->action = arena_format(
+            r->arena,
+            "Give pages a key from confman project key add --public. Then replace each old key, "
+            "beginning with: confman project key rotate %s. See docs/flags/browsers.md",
+            c->page_keys[0]);
+}
+
 static const char *explain_overdue(struct doctor_report *r, const struct doctor_member *leader)
 {
     const struct peer_backup_fault *f = &leader->backup_fault;
@@ -960,6 +974,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     check_versions(out);
     check_settings(out);
     check_dns_user(out);
+    check_page_keys(out);
     check_recovery(out);
     if (!c->copy) {
         check_backups(out);

@@ -119,6 +119,9 @@ struct doctor_cluster {
     bool auth_enabled;
     /* The local member's --dns-user, if DNS refuses all queries because of it; else NULL. */
     const char *unusable_dns_user;
+    /* The projects' keys that pages may still use through --cors, as "PROJECT KEY". */
+    const char *const *page_keys;
+    size_t n_page_keys;
     /* Whether the cluster CA, which `confman init` creates, exists, and whether it is being
      * rotated. */
     bool has_ca, ca_rotating;

@@ -209,6 +209,7 @@ struct states {
     struct dns_server *dns; /* NULL if DNS is not enabled */
     struct geo_files *geo;  /* NULL without --geo-map */
     struct mesh *mesh;
+    struct visitors *visitors;
     struct doctor *doctor;
     struct enroll *enroll;
     /* True if building the service catalog was postponed until the members' addresses are known. */

@@ -18,7 +18,7 @@ enum err account_load(struct node *n, struct span name, struct account *out, int
 }
 
 /* Release 0.4 kept the keys of an account whose user was deleted. They would work again for a new
- * user of that name. */
+ * user of that name. Only public keys have no user. */
 bool accounts_migrate(struct node *n, struct txn *t)
 {
     const struct kv *kv = n->machine.kv;
@@ -29,7 +29,12 @@ bool accounts_migrate(struct node *n, struct txn *t)
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < found.n && t->n_ops < TXN_MAX; i++) {
         struct span key = kv_key(found.items[i]);
-        if (auth_who(n->machine.auth, account_user(span_from(key, all.key.len), t->arena)))
+        struct account a;
+        if (auth_who(n->machine.auth, account_user(span_from(key, all.key.len), t->arena))) {
+            account_migrate_cors(n, found.items[i], t);
+            continue;
+        }
+        if (account_read(kv_value(found.items[i]), t->arena, &a) == ERR_OK && account_is_public(&a))
             continue;
         txn_require_unchanged(t, kv, key);
         txn_delete(t, key, SPAN_NONE);

@@ -5,6 +5,7 @@
 #include "base/span.h"
 
 struct call;
+struct kv_version;
 struct node;
 struct txn;
 
@@ -20,5 +21,10 @@ int64_t account_key_expiry_ms(struct call *call);
  * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;
 bool account_user_is_disabled(struct node *n, struct span user);
-/* The `migrate` callback: deletes the accounts that have no user. */
+/* The `migrate` callback: deletes the accounts that have no user, and calls the next function
+ * for the others. */
 bool accounts_migrate(struct node *n, struct txn *t);
+/* Lets a project's existing keys go on evaluating flags from the pages of --cors. */
+void account_migrate_cors(struct node *n, const struct kv_version *record, struct txn *t);
+/* For a call from a page of another origin: ERR_KEY_IN_PAGE if the user is a project's key. */
+enum err account_check_page(struct call *call, struct span user) MUST_CHECK;

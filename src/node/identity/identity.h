@@ -155,6 +155,8 @@ struct caller {
     bool wants_session; /* The login is a person's, and lasts a working day. */
     bool public_grant;  /* The login's tokens were requested without the client secret. */
     bool ticket;        /* authenticated by a signed URL parameter (ticket.h) */
+    /* Whether a page of another origin makes the call, and if it only evaluates flags. */
+    enum { PAGE_NONE, PAGE_EVALUATES, PAGE_OTHER } page;
     bool informed;      /* the issuer's userinfo endpoint has been queried */
     /* A credential may be checked several times, but each metric counts it once per call. */
     bool token_refusal_counted, key_refusal_counted, oidc_refusal_counted;

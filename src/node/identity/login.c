@@ -331,7 +331,8 @@ static bool find_credential(const struct call *call, const struct http_request *
     if (call_vault(call) && http_header_find(head, "x-vault-token", said))
         return true;
     if (!http_header_find(head, "authorization", said))
-        return find_cookie(call, head, said);
+        return (http_is_ofrep_path(head->path) && http_header_find(head, "x-api-key", said)) ||
+               find_cookie(call, head, said);
     *basic = (!call->method || call_gateway(call)) && cut_scheme(said, "basic");
     if (!*basic)
         cut_scheme(said, "bearer");
@@ -667,6 +668,8 @@ enum err login_set_request_author(struct call *call, struct request *r)
     r->author = c->who ? principal_name(c->who) : SPAN_NONE;
     if (c->err == ERR_OK && !login_user_is_unchanged(call, r->author))
         c->err = ERR_AUTH_TOKEN;
+    if (c->err == ERR_OK && c->page)
+        c->err = account_check_page(call, r->author);
     /* As in etcd, an invalid credential fails only requests that need permissions. */
     if (c->err != ERR_OK && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH) {
         n->metrics.tokens_refused += !c->token_refusal_counted;

@@ -4,7 +4,7 @@
 #include "api/rest/access/access.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "core/account/account.h"
+#include "core/account/public.h"
 #include "io/cipher/cipher.h"
 #include "node/rest/rest_int.h"
 #include "wire/json/json.h"
@@ -67,6 +67,9 @@ void account_commit(struct call_request *request, const struct access_request *w
     struct request r = { .type = REQUEST_TXN,
                          .txn = { compare, write, NULL, 1, n_writes, 0, NULL } };
     r.goal = goal;
+    /* A public key has no user, by whose role the state machine could recognize an owner. */
+    if (!goal && account_is_public(a))
+        r.auth_revision = REQUEST_BY_NODE;
     call_commit(request, &r);
 }
 
@@ -126,10 +129,11 @@ enum err account_add_key(struct node *n, struct span caller, struct access_reque
     buf_open(&b, n->turn.alloc);
     base64_encode(span_of(secret, sizeof(secret)), true, &b);
     CHECK(b.len == ACCOUNT_SECRET);
-    login_hash_secret(buf_all(&b), k->hash);
-    snprintf(request->key, sizeof(request->key), ACCOUNT_TOKEN_PREFIX "%.*s_%.8s_%.*s",
+    snprintf(request->key, sizeof(request->key), "%s%.*s_%.8s_%.*s",
+             account_is_public(a) ? PUBLIC_TOKEN_PREFIX : ACCOUNT_TOKEN_PREFIX,
              (int)request->name.len, (const char *)request->name.data, (const char *)k->id,
              (int)b.len, (const char *)b.data);
+    login_hash_secret(account_is_public(a) ? span_text(request->key) : buf_all(&b), k->hash);
     cipher_wipe(b.data, b.len);
     cipher_wipe(secret, sizeof(secret));
     buf_close(&b);

@@ -27,7 +27,8 @@ static struct project_view view_of(const struct project_call *c)
                                   .sees_all = call_may_access_list_item(&c->request, admin),
                                   .key = key,
                                   .journal = c->machine->journal,
-                                  .now_ms = loop_wall_ms(c->request.call->node->loop) };
+                                  .now_ms = loop_wall_ms(c->request.call->node->loop),
+                                  .cors = span_text(c->request.call->node->params.cors) };
 }
 
 static enum err fail(struct project_call *c, enum err e, const char *detail)
@@ -288,11 +289,14 @@ static enum err change_member(struct project_call *c)
     return e;
 }
 
-static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, bool has_account)
+static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, struct account *a,
+                             bool has_account)
 {
     const struct project_request *asked = c->asked;
     size_t n;
-    if (asked->role.kind == PROJECT_APP &&
+    if (asked->role.kind == PROJECT_PUBLIC && !machine_supports(c->machine, FEATURE_0_5))
+        return ERR_LEVEL;
+    if (asked->role.kind != PROJECT_CI &&
         !project_has(c->change.project.environments, asked->role.environment))
         return fail(c, ERR_PROJECT_INVALID,
                     arena_format(c->arena, "%.*s is not one of the project's environments",
@@ -306,6 +310,11 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, boo
     project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
     if (n >= PROJECT_KEYS_MAX)
         return fail(c, ERR_PROJECT_CONFLICT, "a project has at most 100 keys; remove one first");
+    if (asked->role.kind == PROJECT_PUBLIC) {
+        a->public_environment = asked->role.environment;
+        a->origins = asked->origins;
+        return ERR_OK;
+    }
     struct span *role = ARENA_NEW(c->arena, struct span);
     *role = project_role_name(asked->role, c->arena);
     goal->roles = role;
@@ -313,14 +322,26 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, boo
     return ERR_OK;
 }
 
-static enum err find_key(struct project_call *c, struct span user, bool has_account)
+/* Finds the key that the request names, and gives it the origins of a PROJECT_KEY_SET. */
+static enum err find_key(struct project_call *c, struct span user, struct account *a,
+                         bool has_account)
 {
-    struct project_role role;
-    if (!has_account || !project_key_of(c->machine->auth, user, &role))
+    struct project_role role = { .kind = PROJECT_PUBLIC, .environment = a->public_environment };
+    if (!has_account || (!account_is_public(a) && !project_key_of(c->machine->auth, user, &role)))
         return fail(c, ERR_NOT_FOUND,
                     arena_format(c->arena, "the project has no key %.*s", SPAN_ARG(c->asked->key)));
     c->asked->role.kind = role.kind;
     c->asked->role.environment = arena_copy(c->arena, role.environment);
+    if (c->asked->verb == PROJECT_KEY_SET && !account_is_public(a))
+        return fail(c, ERR_PROJECT_INVALID,
+                    "only a public key has origins; create one with confman project key add "
+                    "--public");
+    if (c->asked->verb == PROJECT_KEY_SET)
+        a->origins = c->asked->origins;
+    c->asked->origins =
+        (struct auth_names){ ARENA_ARRAY(c->arena, struct span, a->origins.n + 1), a->origins.n };
+    for (size_t i = 0; i < a->origins.n; i++)
+        c->asked->origins.items[i] = arena_copy(c->arena, a->origins.items[i]);
     return ERR_OK;
 }
 
@@ -336,18 +357,19 @@ static enum err change_key(struct project_call *c)
         return e;
     goal->user = account_user(asked->account.name, c->arena);
     goal->deletes_user = asked->verb == PROJECT_KEY_REMOVE;
-    e = asked->verb == PROJECT_KEY_ADD ? plan_new_key(c, goal, e == ERR_OK)
-                                       : find_key(c, goal->user, e == ERR_OK);
-    if (e == ERR_OK && !goal->deletes_user)
+    e = asked->verb == PROJECT_KEY_ADD ? plan_new_key(c, goal, &a, e == ERR_OK)
+                                       : find_key(c, goal->user, &a, e == ERR_OK);
+    if (e == ERR_OK && asked->verb <= PROJECT_KEY_ROTATE)
         e = account_add_key(n, c->request.user, &asked->account, &a);
     if (e == ERR_OK)
-        account_commit(&c->request, &asked->account, &a, revision, goal);
+        account_commit(&c->request, &asked->account, &a, revision,
+                       account_is_public(&a) ? NULL : goal);
     return e;
 }
 
 /* ---- the pipeline's callbacks ---- */
 
-/* The state machine checks an owner again when it applies the change. */
+/* The state machine checks an owner again when it applies a change of users or roles. */
 static enum err describe(struct call_request *request)
 {
     struct project_call *c = request->context;
@@ -369,7 +391,7 @@ static void run(struct call_request *request)
         [PROJECT_PUT] = put_project,          [PROJECT_DELETE] = delete_project,
         [PROJECT_MEMBER_SET] = change_member, [PROJECT_MEMBER_REMOVE] = change_member,
         [PROJECT_KEY_ADD] = change_key,       [PROJECT_KEY_ROTATE] = change_key,
-        [PROJECT_KEY_REMOVE] = change_key,
+        [PROJECT_KEY_SET] = change_key,       [PROJECT_KEY_REMOVE] = change_key,
     };
     struct project_call *c = request->context;
     enum project_verb verb = c->asked->verb;

@@ -31,6 +31,7 @@
 #include "node/mesh/mesh.h"
 #include "node/migration/migration.h"
 #include "node/provider/provider.h"
+#include "node/public/public.h"
 #include "node/replica/flush.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
@@ -124,6 +125,7 @@ static const struct subsystem *const subsystems[] = {
     &consul_subsystem,
     &remote_catalogs_subsystem,
     &eureka_subsystem,
+    &public_subsystem,
     &enroll_subsystem,
     &doctor_subsystem,
     &calls_subsystem,
@@ -143,6 +145,7 @@ static const struct hooks hooks = {
     .regions = &federation_hooks,
     .rest = server_rest_handlers,
     .apis = server_http_apis,
+    .public_request = public_handle_request,
     .audit_write = audit_log_internal_write,
     .vault_denies = vault_denies_access,
     .vault_token_has_deny = vault_token_has_deny_rule,

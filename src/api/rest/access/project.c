@@ -2,13 +2,14 @@
 #include "api/rest/access/project.h"
 #include "api/rest/rest_int.h"
 #include "base/format.h"
+#include "core/account/public.h"
 
 struct parser {
     struct rest_call *call;
     struct project_request *request;
     struct arena *arena;
     const char **detail;
-    bool rotates;
+    enum project_verb key_verb; /* of a POST to the keys */
 };
 
 static enum err parse_parameter(void *context, struct span name, struct span value)
@@ -28,8 +29,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     else if (c->route == ROUTE_PROJECT_KEYS && span_is(name, "key"))
         p->request->key = arena_copy(p->arena, value);
     else if (c->route == ROUTE_PROJECT_KEYS && !c->deletes && span_is(name, "action") &&
-             span_is(value, "rotate"))
-        p->rotates = true;
+             (span_is(value, "rotate") || span_is(value, "set")))
+        p->key_verb = span_is(value, "set") ? PROJECT_KEY_SET : PROJECT_KEY_ROTATE;
     else
         return http_refuse(p->detail, ERR_BAD_REQUEST,
                            arena_format(p->arena, "this request does not take %.*s=%.*s",
@@ -43,7 +44,7 @@ static enum project_verb find_verb(const struct parser *p)
     if (c->route == ROUTE_PROJECT_MEMBERS)
         return c->deletes ? PROJECT_MEMBER_REMOVE : PROJECT_MEMBER_SET;
     if (c->route == ROUTE_PROJECT_KEYS)
-        return c->deletes ? PROJECT_KEY_REMOVE : p->rotates ? PROJECT_KEY_ROTATE : PROJECT_KEY_ADD;
+        return c->deletes ? PROJECT_KEY_REMOVE : p->key_verb;
     if (c->route == ROUTE_PROJECTS)
         return PROJECT_LIST;
     return c->deletes ? PROJECT_DELETE : c->writes ? PROJECT_PUT : PROJECT_GET;
@@ -95,28 +96,54 @@ static const char *parse_member(struct project_request *r)
     return "a member's role is viewer, developer, approver or owner; applications and CI get keys";
 }
 
-static const char *parse_new_key(struct project_request *r)
+static const char *parse_new_key(struct project_request *r, struct arena *arena)
 {
     struct span word;
     if (r->key.len)
-        return "?key= needs ?action=rotate; the name of a new key is the field name";
+        return "?key= needs ?action=rotate or set; the name of a new key is the field name";
     if (!get_name(r->fields, "role", &word) || !get_name(r->fields, "name", &r->key) ||
         !get_name(r->fields, "environment", &r->role.environment))
         return "name, role and environment must be text";
-    r->role.kind = span_is(word, "ci") ? PROJECT_CI : PROJECT_APP;
+    r->role.kind = span_is(word, "ci")       ? PROJECT_CI
+                   : span_is(word, "public") ? PROJECT_PUBLIC
+                                             : PROJECT_APP;
     if (r->role.kind == PROJECT_APP && word.len && !span_is(word, "app"))
-        return "a key's role is app or ci";
-    if ((r->role.kind == PROJECT_APP) != (r->role.environment.len > 0))
-        return "give an environment for an application's key, or the role ci without one";
+        return "a key's role is app, public or ci";
+    if ((r->role.kind == PROJECT_CI) == (r->role.environment.len > 0))
+        return "give an environment for an application's or a public key, or the role ci without "
+               "one";
+    if (r->role.kind != PROJECT_PUBLIC && jdoc_get(r->fields, "origins"))
+        return "only a public key has origins, because no other key is safe in a browser";
+    if (!r->key.len && r->role.kind == PROJECT_PUBLIC)
+        r->key = ARENA_JOIN(arena, SPAN("public-"), r->role.environment);
     if (!r->key.len)
         r->key = r->role.kind == PROJECT_CI ? SPAN("ci") : r->role.environment;
+    return NULL;
+}
+
+static const char *parse_origins(struct project_request *r, struct arena *arena)
+{
+    const struct jdoc *list = jdoc_get(r->fields, "origins");
+    if (!list && r->verb != PROJECT_KEY_SET)
+        return NULL;
+    if (!list || list->type != JDOC_ARRAY || list->n > PUBLIC_ORIGINS_MAX)
+        return "origins must be a list of at most 50 origins";
+    r->origins.items = ARENA_ARRAY(arena, struct span, list->n + 1);
+    for (const struct jdoc *v = list->items; v < list->items + list->n; v++) {
+        struct span origin = v->text;
+        if (v->type != JDOC_STRING || !public_origin_normalize(&origin, arena))
+            return "an origin has a scheme and a host, and no path, such as https://shop.example, "
+                   "https://*.shop.example or http://localhost:3000; * allows every page";
+        if (!span_list_contains(r->origins.items, r->origins.n, origin))
+            r->origins.items[r->origins.n++] = origin;
+    }
     return NULL;
 }
 
 static const char *parse_key(struct project_request *r, struct arena *arena)
 {
     struct access_request *a = &r->account;
-    const char *why = r->verb == PROJECT_KEY_ADD ? parse_new_key(r) : NULL;
+    const char *why = r->verb == PROJECT_KEY_ADD ? parse_new_key(r, arena) : NULL;
     if (why || !r->key.len)
         return why ? why : "name the key with ?key=";
     a->verb = r->verb == PROJECT_KEY_REMOVE ? ACCESS_ACCOUNT_DELETE : ACCESS_ACCOUNT_KEY;
@@ -129,7 +156,7 @@ static const char *parse_key(struct project_request *r, struct arena *arena)
     if (!get_seconds(r->fields, "ttl_s", &a->ttl_s) ||
         !get_seconds(r->fields, "grace_s", &a->grace_s))
         return "ttl_s and grace_s are seconds, ten years at most";
-    return NULL;
+    return parse_origins(r, arena);
 }
 
 static const char *parse_fields(struct project_request *r, struct arena *arena)
@@ -153,11 +180,12 @@ enum err rest_parse_project_request(const struct http_request *http, struct aren
     static const char *const bodies[PROJECT_KEY_REMOVE + 1] = {
         [PROJECT_PUT] = record,
         [PROJECT_MEMBER_SET] = "user, role",
-        [PROJECT_KEY_ADD] = "name, role, environment, ttl_s",
+        [PROJECT_KEY_ADD] = "name, role, environment, origins, ttl_s",
+        [PROJECT_KEY_SET] = "origins",
         [PROJECT_KEY_ROTATE] = "ttl_s, grace_s",
     };
     struct project_request *r = c->project = ARENA_NEW(arena, struct project_request);
-    struct parser p = { c, r, arena, detail, false };
+    struct parser p = { c, r, arena, detail, PROJECT_KEY_ADD };
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, parse_parameter, &p);
     r->verb = find_verb(&p);

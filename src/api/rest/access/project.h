@@ -12,6 +12,7 @@ enum project_verb {
     PROJECT_MEMBER_REMOVE,
     PROJECT_KEY_ADD,
     PROJECT_KEY_ROTATE,
+    PROJECT_KEY_SET,
     PROJECT_KEY_REMOVE,
 };
 
@@ -23,6 +24,7 @@ struct project_request {
     struct span user;              /* the member, or the owner that a PUT names */
     struct span key;               /* the name of the key within the project */
     struct project_role role;      /* of the member or of the new key */
+    struct auth_names origins;     /* of a public key */
     struct access_request account; /* the change of the key's service account */
 };
 
@@ -36,6 +38,7 @@ struct project_view {
     struct project_role key;
     const struct journal *journal;
     int64_t now_ms;
+    struct span cors; /* this member's --cors */
 };
 
 /* The result of a PUT. */

@@ -90,6 +90,23 @@ static void write_members(struct jsonw *w, const struct project_view *view, stru
     jsonw_array_end(w);
 }
 
+/* Writes the pages from which the key may evaluate flags. */
+static void write_origins(struct jsonw *w, const struct project_view *view, const struct account *a)
+{
+    bool cors = false;
+    for (size_t i = 0; i < a->n; i++)
+        cors |= a->keys[i].cors && (!a->keys[i].expires_ms || a->keys[i].expires_ms > view->now_ms);
+    if (account_is_public(a))
+        jsonw_put_texts(w, "origins", a->origins.items, a->origins.n);
+    if (!cors)
+        return;
+    jsonw_put_bool(w, "cors", true);
+    jsonw_put_array(w, "origins");
+    for (struct span rest = view->cors; rest.len;)
+        jsonw_text(w, http_trim(span_cut(&rest, ',')));
+    jsonw_array_end(w);
+}
+
 static void write_keys(struct jsonw *w, const struct project_view *view, struct span project,
                        struct arena *arena)
 {
@@ -101,12 +118,14 @@ static void write_keys(struct jsonw *w, const struct project_view *view, struct 
         jsonw_object(w);
         jsonw_put_text(w, "name", k->name);
         write_role(w, &k->role);
-        jsonw_put_text(w, "user", k->user);
+        if (k->role.kind != PROJECT_PUBLIC)
+            jsonw_put_text(w, "user", k->user);
         jsonw_put_text_if_set(w, "updated_by", kv_author(view->kv, k->account));
         if (account_read(kv_value(k->account), arena, &a) == ERR_OK && a.n) {
             jsonw_put_number(w, "created_at_ms", a.keys[a.n - 1].created_ms);
             jsonw_put_number_if_set(w, "expires_at_ms", a.keys[a.n - 1].expires_ms);
             jsonw_put_bool_if_set(w, "disabled", a.disabled);
+            write_origins(w, view, &a);
         }
         struct auth_names holders = { NULL, 0 };
         account_add_holders(view->kv, view->journal, k->user, 0, view->now_ms, arena, &holders);
@@ -180,11 +199,15 @@ void project_answer_done(const struct project_request *r, struct arena *arena,
     if (r->verb == PROJECT_MEMBER_SET) {
         jsonw_put_text(w, "user", r->user);
         write_role(w, &r->role);
-    } else if (r->verb == PROJECT_KEY_ADD || r->verb == PROJECT_KEY_ROTATE) {
+    } else if (r->verb >= PROJECT_KEY_ADD && r->verb <= PROJECT_KEY_SET) {
         jsonw_put_text(w, "name", r->key);
         write_role(w, &r->role);
-        jsonw_put_text(w, "user", account_user(r->account.name, arena));
-        jsonw_put_string(w, "key", r->account.key);
+        if (r->role.kind == PROJECT_PUBLIC)
+            jsonw_put_texts(w, "origins", r->origins.items, r->origins.n);
+        else
+            jsonw_put_text(w, "user", account_user(r->account.name, arena));
+        if (r->verb != PROJECT_KEY_SET)
+            jsonw_put_string(w, "key", r->account.key);
         jsonw_put_number_if_set(w, "expires_at_ms", r->account.expires_ms);
     } else {
         jsonw_put_bool(w, "deleted", true);

@@ -1,5 +1,6 @@
 /* Changes of several keys, as answers. */
 #include "api/rest/change/change.h"
+#include "api/rest/flag/public.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
@@ -246,6 +247,8 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
     }
     if ((call->route == ROUTE_TXN || call->route == ROUTE_ROLLBACK) && !c->n_faults)
         flag_warn_of_changes(call, kv, arena);
+    if (!c->n_faults)
+        public_warn_of_changes(call, kv, arena);
     refusal = c->as && is_convertible(&o) ? change_check_rollback(call, c, arena) : NULL;
     if (refusal) {
         http_build_error(ERR_ROLLOUT_UNDER_WAY, refusal, arena, out);

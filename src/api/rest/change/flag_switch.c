@@ -29,7 +29,8 @@ static void append_write(const struct jdoc *item, struct span definition, struct
     buf_span(b, definition);
     for (uint32_t i = 0; i < item->n; i++) {
         struct span name = item->items[i].name;
-        bool part = span_is(name, "percentage") || span_is(name, "users") || span_is(name, "rules");
+        bool part = span_is(name, "percentage") || span_is(name, "users") ||
+                    span_is(name, "rules") || span_is(name, "public");
         if (span_is(name, "op") || span_is(name, "value") || (part && is_op(item, "update")))
             continue;
         buf_text(b, ",");
@@ -213,7 +214,7 @@ static const char *update(struct rest_call *call, const struct kv *kv, const str
         return refusal;
     if (flagset_is_flag_switched_off(*definition, arena))
         state = "the flag is still off; confman flag enable switches it on";
-    else if (!jdoc_get(item, "percentage") &&
+    else if (!jdoc_get(item, "percentage") && !jdoc_get(item, "public") &&
              span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
         state = "everyone still gets the flag; to limit it, set the percentage to 0";
     for (int rules = 1; rules >= 0 && before.len; rules--) {

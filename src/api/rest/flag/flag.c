@@ -4,6 +4,7 @@
 #include "api/rest/flag/segments.h"
 #include "api/rest/project_key.h"
 #include "api/rest/push/watch.h"
+#include "api/rest/flag/public.h"
 #include "api/rest/flag/usage.h"
 #include "api/rest/flag/values.h"
 #include "base/check.h"
@@ -417,6 +418,9 @@ static enum err plan_put(struct rest_call *c, const struct kv *kv, struct arena 
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
     t->success = memcpy(ops, t->success, t->n_success * sizeof(*ops));
     ops[0].put.value = c->flag->body;
+    const char *mark = public_warning(c, kv, ops[0].put.key, c->flag->body, arena);
+    if (mark)
+        rest_warn(c, mark, arena);
     const char *dropped = flag_replacement_warning(c, kv, ops[0].put.key, c->flag->body, arena);
     if (dropped && !c->flag->create_only) /* Who sets a precondition has read the flag. */
         rest_warn(c, dropped, arena);

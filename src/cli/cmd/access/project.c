@@ -1,6 +1,7 @@
 /* `confman project`: a team's project, its members and its keys. */
 #include <string.h>
 #include <unistd.h>
+#include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
@@ -49,6 +50,7 @@ static void print_members(const json_t *project)
 static void key_cells(struct table *t, const json_t *key)
 {
     table_add_list_cell(t, json_object_get(key, "holders"));
+    table_add_list_cell(t, json_object_get(key, "origins"));
 }
 
 static void print_keys(const json_t *project)
@@ -60,6 +62,7 @@ static void print_keys(const json_t *project)
         { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
         { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
         { "SEEN BY", .pipe = "\t%s", .otherwise = "-" },
+        { "ORIGINS", .pipe = "\t%s", .optional = true },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(project, "keys"), key_cells);
@@ -99,7 +102,12 @@ static void print_projects(const json_t *answer)
 static void print_key(const json_t *key)
 {
     print_template("{key}\n", key);
-    if (terminal_stdout_is_tty())
+    if (!terminal_stdout_is_tty())
+        return;
+    if (span_is(jsonr_get_text(key, "role"), "public"))
+        puts("The key is shown only once. It is safe in a web page or an app, and evaluates the "
+             "flags\nthat you mark with confman flag set NAME --public.");
+    else
         puts("The key is shown only once. Programs read it from CONFMAN_TOKEN.");
 }
 
@@ -230,6 +238,28 @@ static int run_member(const struct options *o, struct arena *arena)
     return request_run(&named, arena);
 }
 
+static void put_origins(const struct options *o, struct jsonw *w)
+{
+    const struct option_list *given = option_list(o, "origin");
+    jsonw_put_array(w, "origins");
+    for (int i = 0; i < given->n; i++)
+        for (struct span rest = span_text(given->items[i]); rest.len;)
+            jsonw_text(w, span_cut(&rest, ','));
+    jsonw_array_end(w);
+}
+
+static int write_origins(const struct options *o, struct cli_request *r)
+{
+    struct jsonw w;
+    if (!option_given(o, "origin") && !option_flag(o, "no-origins"))
+        return cli_error(EXIT_USAGE, "project key set: give --origin URL, or --no-origins");
+    jsonw_open(&w, &r->body);
+    jsonw_object(&w);
+    put_origins(o, &w);
+    jsonw_object_end(&w);
+    return EXIT_DONE;
+}
+
 static int write_key(const struct options *o, struct cli_request *r)
 {
     struct jsonw w;
@@ -239,7 +269,12 @@ static int write_key(const struct options *o, struct cli_request *r)
     jsonw_open(&w, &r->body);
     jsonw_object(&w);
     jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
-    jsonw_put_string_if_set(&w, "role", option_flag(o, "ci") ? "ci" : NULL);
+    jsonw_put_string_if_set(&w, "role",
+                            option_flag(o, "ci")       ? "ci"
+                            : option_flag(o, "public") ? "public"
+                                                       : NULL);
+    if (option_given(o, "origin"))
+        put_origins(o, &w);
     jsonw_put_string_if_set(&w, "name", option_text(o, "name"));
     jsonw_put_number_if_set(&w, "ttl_s", option_number(o, "ttl"));
     jsonw_object_end(&w);
@@ -293,8 +328,22 @@ static const struct cli_option opt_key_environment = {
 static const struct cli_option opt_ci = {
     "ci", OPTION_FLAG, .text = "a key for a pipeline, which plans, applies and proposes"
 };
+static const struct cli_option opt_public = {
+    "public", OPTION_FLAG,
+    .text = "a key for browsers and phones, which only evaluates the environment's public flags",
+    .excludes = "ci"
+};
+static const struct cli_option opt_origin = {
+    "origin", OPTION_LIST, "URL",
+    .text = "a site whose pages may use the public key, such as https://shop.example; repeat it "
+            "for several. Phones need none"
+};
+static const struct cli_option opt_no_origins = { "no-origins", OPTION_FLAG,
+                                                  .text = "allow no web page",
+                                                  .excludes = "origin" };
 static const struct cli_option opt_name = {
-    "name", OPTION_TEXT, "NAME", .text = "the key's name (default: its environment, or ci)"
+    "name", OPTION_TEXT, "NAME",
+    .text = "the key's name (default: its environment, public-ENVIRONMENT, or ci)"
 };
 static const struct cli_option opt_ttl = {
     "ttl", OPTION_SECONDS, "DURATION",
@@ -344,9 +393,14 @@ static const struct cli_verb project_verbs[] = {
       .text = "list the members" },
     { "key add [PROJECT]", VERB_WRITES, .method = "POST", .path = "/v1/projects/$2/keys",
       .names = { NAMES_PROJECT, .arg = 2 }, .prepare = write_key, .print = print_key,
-      .text = "create a key for an application or a pipeline, and print it once",
-      .options = { &opt_key_environment, &opt_ci, &opt_name, &opt_ttl },
+      .text = "create a key for an application, its browsers or a pipeline, and print it once",
+      .options = { &opt_key_environment, &opt_ci, &opt_public, &opt_origin, &opt_name, &opt_ttl },
       .would = "add a key to project $2" },
+    { "key set [PROJECT] NAME", VERB_WRITES, .method = "POST",
+      .path = "/v1/projects/$2/keys?key=$3&action=set", .names = { NAMES_PROJECT, .arg = 2 },
+      .prepare = write_origins, .says = "OK", .text = "replace the origins of a public key",
+      .options = { &opt_origin, &opt_no_origins },
+      .would = "replace the origins of key $3 of project $2" },
     { "key rotate [PROJECT] NAME", VERB_DESTROYS, .method = "POST",
       .path = "/v1/projects/$2/keys?key=$3&action=rotate", .body = "{grace_s=--grace, ttl_s=--ttl}",
       .names = { NAMES_PROJECT, .arg = 2 }, .print = print_key,

@@ -390,6 +390,8 @@ static int run_update(const struct options *o)
     json_t *change = operation(o, "update", NULL);
     if (share)
         json_object_set_new(change, "percentage", json_real(percentage));
+    if (option_flag(o, "public") || option_flag(o, "no-public"))
+        json_object_set_new(change, "public", json_boolean(option_flag(o, "public")));
     put_list(o, change, "users", "users", "no-users", ',');
     put_list(o, change, "rules", "rule", "no-rules", 0);
     int status = send_change(o, change, NULL);
@@ -403,7 +405,8 @@ static int run_set(const struct options *o, struct arena *arena)
     struct cli_request r;
     json_t *f = NULL;
     if (option_given(o, "percentage") || option_given(o, "users") || option_given(o, "rule") ||
-        option_flag(o, "no-users") || option_flag(o, "no-rules"))
+        option_flag(o, "no-users") || option_flag(o, "no-rules") || option_flag(o, "public") ||
+        option_flag(o, "no-public"))
         return run_update(o);
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
@@ -576,6 +579,10 @@ static const struct cli_option
     opt_unused = { "unused", OPTION_TEXT, "DURATION",
                    .text = "only flags that nobody has evaluated or changed for this long, such as "
                            "30d" },
+    opt_public = { "public", OPTION_FLAG,
+                   .text = "let browsers and phones evaluate it with a public key" },
+    opt_no_public = { "no-public", OPTION_FLAG, .text = "hide it from public keys again",
+                      .excludes = "public" },
     opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
 
@@ -590,12 +597,12 @@ static const struct cli_verb flag_verbs[] = {
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own } },
     { "set NAME [JSON|FILE|-]", VERB_WRITES, run_set, .names = { NAMES_FLAG, .arg = 1 },
-      .method = "PUT", .path = "/v1/flags/$1?environment&change_log&force", .prepare = read_definition,
-      .would = "set flag $1",
+      .method = "PUT", .path = "/v1/flags/$1?environment&change_log&force",
+      .prepare = read_definition, .would = "set flag $1",
       .text = "create a flag, or change who gets it. Each option replaces only the part that it "
               "names; a definition in JSON or YAML replaces the whole flag",
-      .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules, &opt_file,
-                   WRITE_OPTIONS, &opt_set_force } },
+      .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules,
+                   &opt_public, &opt_no_public, &opt_file, WRITE_OPTIONS, &opt_set_force } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
       .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force } },

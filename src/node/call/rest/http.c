@@ -174,8 +174,26 @@ static void refuse_host_or_origin(struct call *call, enum err e, const char *det
     call_answer_http(call, &a);
 }
 
-/* Checks the host and origin. Returns false if the call has been answered. Like etcd, answers
- * OPTIONS the same way on every path. */
+void call_allow_any_origin(struct call *call)
+{
+    struct cors *cors = ARENA_NEW(&call->arena, struct cors);
+    *cors =
+        (struct cors){ 2,
+                       { { SPAN("access-control-allow-origin"), SPAN("*") },
+                         { SPAN("access-control-expose-headers"), SPAN("etag, retry-after") } } };
+    call->cors = cors;
+}
+
+/* A public key has its own origins, so --cors does not apply to it. A member that is loading a
+ * checkpoint refuses it in the pipeline. */
+static bool serve_public_key(struct call *call, const struct http_request *r)
+{
+    return call->conn->serves & SERVES_HTTP &&
+           call->node->subsystems.hooks->public_request(call, r);
+}
+
+/* Checks the host and origin. Returns false if the call has been answered, or taken as one of a
+ * public key. Like etcd, answers OPTIONS the same way on every other path. */
 static bool check_http_access(struct call *call, const struct http_request *r)
 {
     static const struct http_answer options = { .status = 200 };
@@ -185,6 +203,12 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     if (call->conn->serves == SERVES_STATUS && n->state.serve->status_is_public && !access.hosts[0])
         access.hosts = "*"; /* the server's public host names are unknown */
     enum err e = gateway_access(&access, r, call->from->tls, cors.headers, &cors.n);
+    if (e != ERR_HOST && !call->conn->own && serve_public_key(call, r))
+        return false;
+    /* The events of a WebSocket have the flags' definitions. */
+    if (cors.n && !gateway_same_place(r, call->from->tls))
+        call->caller.page =
+            http_is_ofrep_path(r->path) && !ws_wanted(r) ? PAGE_EVALUATES : PAGE_OTHER;
     for (size_t i = 0; i < cors.n; i++)
         cors.headers[i].value = arena_copy(&call->arena, cors.headers[i].value);
     if (cors.n)
@@ -192,7 +216,11 @@ static bool check_http_access(struct call *call, const struct http_request *r)
     if (e == ERR_OK && !span_is(r->method, "OPTIONS"))
         return true;
     call_prepare_early_refusal(call, r);
-    if (e != ERR_OK)
+    if (e == ERR_ORIGIN && http_is_ofrep_path(r->path))
+        refuse_host_or_origin(call, e,
+                              "a page of another origin needs a public key; create one with "
+                              "confman project key add --public --origin URL");
+    else if (e != ERR_OK)
         refuse_host_or_origin(call, e, NULL);
     else
         call_answer_http(call, &options);
