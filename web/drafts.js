@@ -221,7 +221,8 @@ function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack }) 
 const nameOf = (d, x) =>
   x.kind === "environment" || x.kind === "schema"
     ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
-    : `${x.kind === "segment" ? "segment " : ""}${x.key ?? "segments"} in ${x.environment || d.environment}`;
+    : `${x.kind === "segment" ? "segment " : ""}${x.key ?? "segments"} ` +
+      `in ${x.environment || d.environment}`;
 const changesOf = (d) =>
   d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");
 

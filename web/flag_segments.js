@@ -184,7 +184,8 @@ export function manageSegments(project, names, first) {
     redraw(
       list,
       rows.length ? h("ul", { class: "card rows" }, rows) : hint(`${environment} has no segments.`),
-      canFlags("propose", environment, prefix) && addButton("New segment", () => open(undefined), ""),
+      canFlags("propose", environment, prefix) &&
+        addButton("New segment", () => open(undefined), ""),
     );
   }
   dialog({

@@ -61,7 +61,8 @@ class ReviewTest(Case):
         self.assertIn(f"segment\t{self.name}.testers", self.cli("promote --from staging --to prod"))
         self.cli("promote --flag cart --from staging --to prod", status=1)
         self.cli("promote --flag cart --from staging --to prod --draft")
-        self.assertIn(f"segment prod/{self.name}.testers", self.cli("draft show", self.last_draft()))
+        self.assertIn(f"segment prod/{self.name}.testers",
+                      self.cli("draft show", self.last_draft()))
         self.publish()
         with FlagSubscriber(self.node, token=self.team.tokens["prod"]) as sdk:
             self.assertEqual(sdk.update(), [f"{self.name}.cart"])
@@ -198,7 +199,8 @@ class AccessTest(Case):
         flag = dict(uses(""), targeting={
             "if": [users("bob"), "off", {"$ref": f"{self.name}.testers"}, "on", None]})
         self.assertIn("step 2 of 2 matches", self.cli(
-            "flag explain new targetingKey=ann -e dev --definition", json.dumps(flag), who="viewer"))
+            "flag explain new targetingKey=ann -e dev --definition", json.dumps(flag),
+            who="viewer"))
         flag = dict(enabled=True, prerequisites=[dict(flag="shop.other", variant="on")])
         self.dev.expect(403, "POST", f"flags/{self.name}.new:explain?environment=dev",
                         dict(definition=flag))

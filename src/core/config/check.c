@@ -769,8 +769,10 @@ static bool check_prerequisites(struct validator *c, const struct kv_put *put)
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
-    bool accepted = c->consent->accepted;
-    if (c->consent->batch_step || (accepted && (c->consent->rollout || c->consent->forced || c->consent->restores_all)) ||
+    const struct config_write_options *meant = c->consent;
+    bool accepted = meant->accepted;
+    if (meant->batch_step ||
+        (accepted && (meant->rollout || meant->forced || meant->restores_all)) ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;

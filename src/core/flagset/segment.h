@@ -30,7 +30,7 @@ const char *segment_validate(struct span definition, struct arena *arena);
 /* Returns the field "condition" of a definition, or NULL if it is damaged. */
 const struct fval_member *segment_condition(struct span definition, struct arena *arena);
 
-/* Returns a few words such as "2 users plus plan = pro". `project` owns the segment, or is empty. */
+/* Returns a few words such as "2 users plus plan = pro". `project` is its owner, or empty. */
 const char *segment_audience(struct span definition, struct span project, struct arena *arena);
 /* Applies the fields "users", "rules" and "description" of `change` to *definition, which is empty
  * for a new segment. Returns why that is not possible, or NULL. */

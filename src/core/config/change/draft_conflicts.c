@@ -63,8 +63,8 @@ const char *draft_explain_changed_key(struct span key, struct arena *arena)
                         SPAN_ARG(what));
 }
 
-/* If `x` overrides an inherited flag or segment, returns the key whose write or deletion has changed
- * that definition since the draft was proposed. */
+/* If `x` overrides an inherited flag or segment, returns the key whose write or deletion has
+ * changed that definition since the draft was proposed. */
 static struct span find_changed_original(const struct change *x, const struct draft *d,
                                          const struct kv *kv, struct arena *arena)
 {
