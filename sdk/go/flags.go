@@ -99,16 +99,16 @@ const maxWarnings = 1000
 // give the default with the error PROVIDER_NOT_READY until a server answers.
 func (c *Client) Flags(ctx context.Context) *Flags {
 	f := c.flags.Load()
-	if f != nil && (f.set.Load() != nil || f.failure.Load() != nil) {
-		return f // without waiting, because OnError may ask for the flags during their start
+	if f == nil {
+		c.mu.Lock()
+		if f = c.flags.Load(); f == nil {
+			f = startFlags(ctx, c)
+			c.flags.Store(f)
+		}
+		c.mu.Unlock()
 	}
-	c.mu.Lock()
-	if f = c.flags.Load(); f == nil {
-		f = startFlags(ctx, c)
-		c.flags.Store(f)
-	}
-	c.mu.Unlock()
-	if f.stream != nil {
+	// A known outcome needs no wait, and OnError may ask for the flags during their start.
+	if f.set.Load() == nil && f.failure.Load() == nil {
 		_ = f.stream.wait(ctx) // evaluations tell why the flags are missing
 	}
 	return f

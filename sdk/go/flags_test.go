@@ -1,7 +1,6 @@
 package confman
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -275,7 +274,7 @@ func TestFlagsAreReadyIfTheyAreTooManyToSend(t *testing.T) {
 	for i := 0; i < 2; i++ { // the first denial may mean only that a token has expired
 		s.messages <- `{"type":"denied","code":"answer_too_large","detail":"too many"}`
 	}
-	if status := s.client.Flags(context.Background()).Status(); status.State != FlagsReady {
+	if status := s.client.Flags(background).Status(); status.State != FlagsReady {
 		t.Fatal(status)
 	}
 }
