@@ -44,6 +44,12 @@ CASES = {
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
+    ("project key add", "public"): ("project key add team --environment child", None),
+    ("project key add", "origin"): ("project key add team --environment child --public",
+                                    "--origin https://a.example"),
+    ("project key set", "origin"): (None, "--origin https://c.example"),
+    ("project key set", "no-origins"): ("project key set team web", None),
+    **{("flag set", mark): ("flag set h --percentage 1", None) for mark in ("public", "no-public")},
     **{("role " + verb, "kind"): ("role %s r --verbs write --namespace n" % verb, "--kind service")
        for verb in ("grant", "revoke")},
     **{(verb, "issuer"): (verb + rest + " --group", "--issuer ci")

@@ -52,6 +52,7 @@ context add old --endpoint 127.0.0.1:1
 context unset
 project create team --environments child --owner root
 project key add team --ci
+project key add team --environment child --public --name web --origin https://a.example
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
@@ -65,10 +66,8 @@ project member add team ann --as viewer
 project member list team
 project member remove team ann
 project key add team --environment child
-project key add team --environment child --public --origin https://a.example
-project key set team public-child --origin https://b.example
+project key set team web --origin https://b.example
 project key list team
-project key remove team public-child
 project key rotate team ci
 project key remove team ci
 project delete other
