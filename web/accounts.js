@@ -91,7 +91,7 @@ export const told = (name, key, isPublic = false) =>
       h(
         "p",
         { class: "hint" },
-        isPublic ? "It is safe in a page, and evaluates only public flags:" : "Use it like a token:",
+        isPublic ? "It is safe in a page, and sees only public flags:" : "Use it like a token:",
       ),
       h(
         "pre",

@@ -3,6 +3,7 @@ import contextlib
 import http.client
 import json
 import pathlib
+import time
 import unittest
 from typing import Any
 
@@ -179,6 +180,21 @@ class PublicKey(ProjectTest):
             change()
             self.assertEqual(events.next(), REFETCH)
 
+    def test_stream_follows_segments_and_schedules(self) -> None:
+        self.cli("developer", "segment", "set", "staff", "--users", "ann", "-e", "dev")
+        self.cli("developer", "flag", "set", "cart", "--rule", "segment staff", "--public",
+                 "-e", "dev")
+        events = self.stream()
+        self.assertEqual(self.values(targetingKey="ann"), dict(cart=True))
+        self.cli("developer", "segment", "set", "staff", "--users", "bob", "-e", "dev")
+        self.assertEqual(events.next(), REFETCH)
+        self.assertEqual(self.values(targetingKey="ann"), dict(cart=False))
+        until = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 1.5))
+        self.put("sale", enabled=True, schedule=dict(until=until), metadata=PUBLIC)
+        self.assertEqual(events.next(), REFETCH)
+        while self.values()["sale"]:
+            self.assertEqual(events.next(), REFETCH)
+
     def test_unleash_gets_toggles(self) -> None:
         variant = dict(name="blue", enabled=True, payload=dict(type="csv", value="a,b"))
         self.put("staff", target_users=["ann"], metadata=PUBLIC)
@@ -265,6 +281,7 @@ class Limits(unittest.TestCase):
 @confman_only
 class OtherRoutes(RowSender, unittest.TestCase):
     """Sends every route of every API."""
+    node: Node
 
     @classmethod
     def setUpClass(cls) -> None:
