@@ -199,7 +199,8 @@ stage_conformance() {
     step sink_peers tests/sink/peers.sh
     for script in etcd/packaged flags/openfeature vault/node_vault pipeline/mcp_clients \
         access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
-        consul/nomad flags/flag_suite etcd/kubernetes cluster/containers rollouts/rollouts \
+        consul/nomad flags/flag_suite flags/flagd_export \
+        etcd/kubernetes cluster/containers rollouts/rollouts \
         regions/geo_learn services/dns_resolvers consul/consul_differ consul/consul_acl_differ \
         flags/vendor_sdks services/sync_kubernetes consul/consul_move services/dns_delegation; do
         step "${script#*/}" tests/py "tests/$script.py"

@@ -117,7 +117,7 @@ export async function flag(view) {
   const rebased = (edit, before, theirs) =>
     withTheirSwitch(edit, before, theirs, (d, on) => switched(item(d), d, on));
   /**
-   * An edit must not undo a switch that somebody else has turned meanwhile.
+   * An edit must not undo a switch that has been turned meanwhile.
    * @returns {Promise<void>}
    */
   async function followSwitch() {
@@ -125,10 +125,13 @@ export async function flag(view) {
       theirs = now()?.value,
       asked = text;
     if (!unsaved(id) || !mine || !theirs || same(followed, theirs)) return;
-    const next = await rebased(mine, followed, theirs);
+    const published = now(),
+      next = await rebased(mine, followed, theirs),
+      onlySwitched = base && same(await rebased(base.value, base.value, theirs), theirs);
     if (view.closed) return;
     if (asked !== text) return followSwitch();
     followed = theirs;
+    if (onlySwitched) base = published;
     edited(next === mine ? text : pretty(next));
     if (next !== mine) draw();
   }
@@ -149,16 +152,8 @@ export async function flag(view) {
     };
     if (await review({ items, check, summary: words && sentence(words) })) discard();
   }
-  // With an unsaved edit, toggling the switch changes the edit instead of publishing.
-  async function turn() {
-    if (!unsaved(id)) return switchFlags(store, [name], environment, !showsOn(now().value));
-    const d = definition(),
-      asked = text,
-      next = await switched(item(d), d, !showsOn(d)).catch(complain);
-    if (!next || asked !== text) return;
-    edited(pretty(next));
-    draw();
-  }
+  // The switch is that of the published flag. An unsaved edit follows it.
+  const turn = () => switchFlags(store, [name], environment, !showsOn(now().value));
   /** @param {string} from @param {string} to */
   async function copy(from, to) {
     const { value } = store.at(name, from),
@@ -204,6 +199,7 @@ export async function flag(view) {
   }
   function drawHead() {
     const d = definition(),
+      live = now()?.value,
       inherited = now() && now().environment !== environment,
       blocker = isFlag(d) && blockerIn(d, store, environment);
     update(
@@ -216,12 +212,12 @@ export async function flag(view) {
           environment,
           (/** @type {string} */ to) => (location.hash = view.address({ environment: to })),
         ),
-      isFlag(d) &&
+      isFlag(live) &&
         h(
           "span",
           { class: "with" },
-          toggle(`${name} in ${environment}`, showsOn(d), writes ? turn : null, inherited),
-          showsOn(d) ? "On" : d.state === "DISABLED" ? "Disabled" : "Off",
+          toggle(`${name} in ${environment}`, showsOn(live), writes ? turn : null, inherited),
+          showsOn(live) ? "On" : live.state === "DISABLED" ? "Disabled" : "Off",
         ),
       h("div", { class: unsaved(id) ? "actions pending" : "actions" }, actions()),
     );
@@ -244,7 +240,7 @@ export async function flag(view) {
         banner(
           "hold",
           `Rollout ${rollout} is changing this flag, so some users get another definition` +
-            (isFlag(d) && !isOn(d) ? ". To keep the flag off, roll that back." : "."),
+            (isFlag(live) && !isOn(live) ? ". To keep the flag off, roll that back." : "."),
           link("See the rollout", `#/rollouts?id=${rollout}`),
         ),
       isFlag(d) &&
@@ -257,23 +253,24 @@ export async function flag(view) {
             `${defaultOf(d) || "the default in their code"}.`,
           link(`Open ${blocker}`, address("flag", { project, name: blocker, environment })),
         ),
-      isFlag(d) &&
-        !isOn(d) &&
-        showsOn(d) &&
+      isFlag(live) &&
+        !isOn(live) &&
+        showsOn(live) &&
         banner(
           "warn",
-          `Everyone gets ${defaultOf(d)}: “enabled” or “kill” skips the steps, ` +
+          `Everyone gets ${defaultOf(live)}: “enabled” or “kill” skips the steps, ` +
             "but the default variant is on.",
           writes && button("Switch off", turn, { class: "small" }),
         ),
-      isFlag(d) &&
-        !showsOn(d) &&
+      isFlag(live) &&
+        !showsOn(live) &&
         !rollout &&
         banner(
           "hold",
-          (d.state === "DISABLED" || defaultOf(d) === null
+          (live.state === "DISABLED" || defaultOf(live) === null
             ? "Disabled: applications use the fallback in their code, which may be on. "
-            : `Switched off: everyone gets ${defaultOf(d)}. `) + "The steps apply once it is on.",
+            : `Switched off: everyone gets ${defaultOf(live)}. `) +
+            "The steps apply once it is on.",
           writes && button("Switch on", turn, { class: "small" }),
         ),
     );

@@ -48,6 +48,7 @@ const OUTDATED = "Values have changed since this review opened. Cancel it and re
  * @property {any} [inherited] what counts while the environment has none of its own
  * @property {{from?: any, to?: any}} [effective] the server's form of that
  * @property {string} [op] switch_off or switch_on: a transaction sends it in place of `to`
+ * @property {boolean} [force] deletes a copy that is off, although the inherited flag is on
  * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
  *   somebody has changed the stored value from `before` to `now`
  */
@@ -228,7 +229,9 @@ const reversed = (items, done) =>
           : y.environment === x.environment && y.key === x.key),
     );
     const from = item.to && { ...item.to, version: x.version };
-    return { ...item, op: undefined, from, to: item.from };
+    // Writing the old definition would leave the flag off.
+    const op = item.op === "switch_off" && item.from ? "switch_on" : undefined;
+    return { ...item, op, from, to: item.from, force: item.op === "switch_off" && !item.from };
   });
 const undoing = (items, done) =>
   done.changed && !done.local_override && items.every((x) => x.kind !== "environment")
@@ -248,7 +251,7 @@ export const warningOf = (done) =>
  */
 export async function publishNow(items, said, undoable = true) {
   try {
-    const done = await transact(items, {});
+    const done = await transact(items, items.some((x) => x.force) ? { force: true } : {});
     note(warningOf(done) || (await said), undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
@@ -289,6 +292,7 @@ async function createBase(item) {
   const value = item.inherited?.value ?? { ...item.to.value, state: "DISABLED" };
   const done = await transact([{ ...item, op: undefined, to: { value } }], {});
   item.from = { type: "json", value, version: done.items[0].version };
+  if (!item.inherited) item.to = { ...item.to, value: { state: "ENABLED", ...item.to.value } };
 }
 
 // The server makes no draft or rollout of values that are already there.
@@ -447,6 +451,10 @@ export function review({
       verdicts,
       e ? reasonsOf(e).map((x) => verdict("bad", x)) : passed,
       warningVerdicts(plan),
+      !plan &&
+        items.some((x) => x.kind === "flag" && !x.op) &&
+        reach?.warning &&
+        verdict("warn", sentence(reach.warning)),
       reachVerdicts(reach, writtenBy(items)),
       lines,
       e?.code === "guard_rollout" && total === 1 && !plan && items.filter(lacksBase).map(baseOffer),
@@ -507,7 +515,8 @@ export function review({
     if (!direct) return propose();
     if (how.value) {
       const start = (query) => send({ ...query, as: "rollout" }, reason()).then(requireChange),
-        listed = { changes: items.map(changeOf), change_log: reason() };
+        changes = items.map((x) => ({ ...changeOf(x), ...(x.op && { op: x.op }) })),
+        listed = { changes, change_log: reason() };
       return orStay(startRollout(planned ? start : listed, consent)).catch(refused);
     }
     if (!atField.hidden)

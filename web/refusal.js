@@ -81,6 +81,7 @@ export function messageOf(status, body) {
  */
 export const WAIVERS = {
   guard_deletes: ["confirm", "Delete it anyway"],
+  flag_off: ["force", "Delete it, and so switch it on"],
   referred: ["force", "Delete it anyway"],
   rollout_under_way: ["now", "End that rollout, and publish this to all clients"],
   guard_rollout: ["now", "Publish it without a rollout"],

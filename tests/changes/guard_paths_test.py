@@ -207,11 +207,12 @@ class PathsTest(Base):
     def test_a_new_flag_must_serve_nothing(self):
         self.call("PUT", "/v1/guards/new-",
                   {"flags": True, "rollout": True, "environments": ["default"]})
-        for flag in (dict(FLAG, kill=True), {"enabled": False, "defaultVariant": "on"},
-                     {"enabled": False, "variants": {"off": True}}):
+        for flag in (dict(FLAG, kill=True, metadata={"offVariant": "on"}),
+                     {"enabled": False, "variants": {"off": "new"}}):
             self.call("PUT", "/v1/flags/new-a", flag, "guard_rollout")
         for i, flag in enumerate((dict(FLAG, state="DISABLED"), {"enabled": False},
-                                  dict(FLAG, kill=True, defaultVariant="off"))):
+                                  dict(FLAG, kill=True), {"enabled": False, "defaultVariant": "on"},
+                                  {"enabled": False, "variants": {"off": True}})):
             self.call("PUT", "/v1/flags/new-%d" % i, flag)
 
     def test_a_kill_switch_stops_a_scheduled_draft(self):
@@ -249,13 +250,14 @@ class PathsTest(Base):
             return {"changes": [dict(kind="flag", key=name, value=dict(FLAG, **fields))]}
         for name in "held-rolling", "held-due":
             self.call("POST", "/v1/txn", launch(name, state="DISABLED"))
-        self.call("POST", "/v1/txn", launch("base", defaultVariant="off", kill=True))
+        self.call("POST", "/v1/txn", launch("base", defaultVariant="off", kill=True, enabled=False))
         self.call("PUT", "/v1/flags/held-dependent", dict(
             FLAG, defaultVariant="off", targeting={"if": [True, "on"]},
             prerequisites=[{"flag": "base", "variant": "on"}]))
         for name in "held-rolling", "base":
             rollout = self.call("POST", "/v1/rollouts", dict(
-                launch(name), waves=[{"percent": 50}, {"percent": 100}], bake_s=3600, beside=True))
+                changes=[dict(op="switch_on", kind="flag", key=name, value=FLAG)],
+                waves=[{"percent": 50}, {"percent": 100}], bake_s=3600, beside=True))
             self.addCleanup(self.call, "POST", "/v1/rollouts/%d:abort" % rollout["id"], {})
         draft = self.call("POST", "/v1/drafts?environment=prod", launch("held-due"))
         path = "/v1/drafts/%d" % draft["id"]
@@ -311,9 +313,9 @@ class PathsTest(Base):
             put(name)
         self.call("PUT", "/v1/guards/fall-",
                   {"flags": True, "approvals": 1, "environments": ["prod"]})
-        put("fall-on", "guard_approvals", kill=True)
-        put("fall-on", "guard_approvals", enabled=False)
-        put("fall-on", state="DISABLED")
+        put("fall-on", "guard_approvals", kill=True, metadata={"offVariant": "on"})
+        put("fall-on", kill=True)
+        self.assertIs(self.call("POST", "/v1/flags/fall-on:evaluate", {})["value"], False)
         put("ground", kill=True)
         put("ground", kill=True, state="DISABLED")
         put("fall-off", kill=True)
@@ -793,14 +795,15 @@ class LateGuardTest(unittest.TestCase):
         off = dict(ON, state="DISABLED")
         self.call("PUT", "flags/launch?environment=next", ON)
         self.call("PUT", "environments/live", {"parent": "base"})
-        override = {"kind": "flag", "key": "launch", "environment": "live", "value": ON}
+        override = {"kind": "flag", "key": "launch", "environment": "live",
+                    "value": dict(ON, state="ENABLED")}
         parent = {"kind": "environment", "key": "live", "value": {"parent": "next"}}
 
         def write(value):
             self.call("POST", "txn", {"changes": [dict(override, environment="base", value=value)]})
         for change, before in ((override, OFF_FLAG), (override, off), (parent, OFF_FLAG),
                                (parent, off)):
-            write(before)
+            write(dict({"state": "ENABLED"}, **before))
             path = "drafts/%d" % self.call("POST", "drafts", {"changes": [change]})["id"]
             self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
             write(off)

@@ -345,7 +345,7 @@ class ReachTest(CommandTest):
                       self.cli("flag", "disable", "base", "--dry-run"))
         self.cli("flag", "disable", "base")
         self.cli("flag", "disable", "pay-old", "--environment", "prod")
-        self.expect(409, "PUT", "/v1/flags/base", FLAG)
+        self.expect(409, "POST", "/v1/txn", [dict(op="switch_on", kind="flag", key="base")])
 
     def test_a_guard_covers_flags_unless_it_excludes_them(self):
         self.guard("", approvals=1)

@@ -96,7 +96,7 @@ class Promote(ProjectTest):
         self.assertEqual([listed[x]["audience"] for x in ("from", "to")], ["off", "90%"])
         back = self.root.post("rollback?dry_run=true&environment=prod",
                               dict(kind="flag", key=name, version=1))
-        self.assertIn("the rollback switches it on", back["warning"])
+        self.assertIn("stays switched off", back["warning"])
         self.flag("prod", "f", op="switch_on")
         self.assertEqual(users("prod"), users("staging"))
 

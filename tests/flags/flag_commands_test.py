@@ -72,20 +72,22 @@ class FlagCommandsTest(ServerTest):
             else:
                 change = dict(op="disable", kind="flag", key=name, environment="repeated")
                 self.assertEqual(self.node.rest.ask("POST", "txn", [change]).status, 200)
-            self.assertEqual(self.node.rest.ask("GET", path).json["definition"],
-                             dict(json.loads(text), state="DISABLED"))
+            self.assertEqual(self.node.rest.ask("GET", path).json["definition"], dict(
+                json.loads(text), kill=True, enabled=False, metadata=dict(offVariant="a"),
+                state="ENABLED" if name == "cli" else "DISABLED"))
             self.node.cli.must("flag", "history", name, "-e", "repeated")
             self.node.rest.ask("DELETE", "guards/" + name)
 
     def test_a_kill_switch_cannot_add_a_repeated_field_to_a_guarded_flag(self):
         path = "/v1/flags/shadow?environment=shadow"
-        flag = dict(variants=dict(a=dict(x=1)), defaultVariant="a")
+        flag = dict(variants=dict(off=dict(x=1)), defaultVariant="off")
         self.node.rest.ask("PUT", path, flag)
         self.node.rest.ask("PUT", "guards/shadow", dict(flags=True, approvals=1))
         self.addCleanup(self.node.rest.ask, "DELETE", "guards/shadow")
         for fields, version in (b'"x": 2, "x": 1', 1), (b'"x": 1', 2):
             curl(self.node.url + path, "-X", "PUT", "-H", "Content-Type: application/json",
-                 body=b'{"variants": {"a": {%s}}, "defaultVariant": "a", "kill": true}' % fields)
+                 body=b'{"variants": {"off": {%s}}, "defaultVariant": "off", "kill": true}'
+                 % fields)
             self.assertEqual(self.node.rest.ask("GET", path).json["version"], version)
 
     def test_disable_must_be_the_only_change(self):
@@ -94,11 +96,11 @@ class FlagCommandsTest(ServerTest):
             self.assertIn("only change", self.node.rest.ask("POST", "txn", order).json["detail"])
 
     def test_history_diff_and_rollback(self):
-        self.node.cli.must("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log",
+        self.node.cli.must("flag", "set", "a-b", '{"percentage":10}', "-e", "h", "--change-log",
                            "start")
         self.node.cli.must("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")
         first = str(self.history("h", "a-b")[1]["revision"])
-        self.assertIn('~ a-b\n  /kill\n  + true',
+        self.assertIn('~ a-b\n  /enabled\n  + false\n  /kill\n  + true',
                       self.node.cli.must("flag", "diff", "-e", "h", "--from", first))
         for version in "v1", first:
             self.assertIn("confman flag rollback",
@@ -107,14 +109,16 @@ class FlagCommandsTest(ServerTest):
                       self.node.cli.expect(1, "flag", "rollback", "v9", "a-b", "-e", "h").stderr)
         self.assertIn("confman flag rollback v3 NAME",
                       self.node.cli.expect(2, "flag", "rollback", "a-b", "v1", "-e", "h").stderr)
+        self.node.cli.must("flag", "set", "a-b", "--percentage=5", "-e", "h", "--change-log", "5")
         self.node.cli.must("flag", "rollback", "v1", "a-b", "-e", "h", "--dry-run")
         self.node.cli.must("flag", "rollback", "v1", "a-b", "-e", "h", "--change-log", "back")
+        self.node.cli.must("flag", "enable", "a-b", "-e", "h", "--change-log", "go")
         self.assertEqual(self.node.cli.must("flag", "diff", "a-b", "-e", "h", "--from", first), "")
         self.node.cli.must("flag", "delete", "a-b", "-e", "h", "--change-log", "end")
         self.assertEqual([v["change_log"] for v in self.history("h", "a-b")],
-                         ["end", "back", "stop", "start"])
+                         ["end", "go", "back", "5", "stop", "start"])
         self.assertEqual(len(json.loads(self.node.cli.must(
-            "flag", "history", "a-b", "-e", "h", "--json", "--revision", "999999"))["items"]), 4)
+            "flag", "history", "a-b", "-e", "h", "--json", "--revision", "999999"))["items"]), 6)
         self.assertIn("no history", self.node.cli.expect(1, "flag", "history", "none").stderr)
 
     def test_switching_prints_json(self):
@@ -159,7 +163,8 @@ class FlagCommandsTest(ServerTest):
         many = {"flags": {f"f{i}": {"percentage": 5} for i in range(1001)}}
         self.node.cli.must("flag", "import", "-e", "child", stdin=json.dumps(many))
         text = self.node.cli.must("flag", "export", "-e", "child")
-        self.assertEqual(len(json.loads(text)["flags"]), 1003)
+        self.assertEqual(len(json.loads(text)["flags"]), 1002)
+        self.assertIn("segment", json.loads(text)["x-confman"]["flags"]["both"]["left_out"])
         self.assertEqual(list(json.loads(text)["$evaluators"]), ["beta"])
         self.assertIn("12345678901234567890", text)
         result = json.loads(self.node.cli.must("flag", "import", "-e", "child", "--json",
@@ -171,7 +176,7 @@ class FlagCommandsTest(ServerTest):
         revision = str(self.history("child", "both")[0]["revision"])
         old = json.loads(self.node.cli.must("flag", "export", "-e", "child", "--revision",
                                             revision))
-        self.assertEqual(list(old["flags"]), ["both"])
+        self.assertEqual(list(old["x-confman"]["flags"]), ["both"])
         self.node.cli.expect(1, "flag", "export", "--inherited", "--revision", "999999")
         self.assertEqual(self.node.rest.ask("GET", "flags?rules=true&prefix=a").status, 400)
 
@@ -399,8 +404,8 @@ def test_switching_off_names_the_environments_where_the_flag_stays_on(node):
                                                                    "-e", "wide").stderr
     for i in range(9):
         node.rest.ask("PUT", f"environments/{i}{'x' * 49}", {"parent": "wide"})
-        node.rest.ask("PUT", f"flags/wide?environment={i}{'x' * 49}", {"percentage": 1})
-    node.rest.ask("PUT", "flags/wide?environment=wide", COLORS)
+        switch(node, "switch_on", "wide", environment=f"{i}{'x' * 49}")
+    node.rest.ask("PUT", "flags/wide?environment=wide", dict(variants=dict(on=True)))
     warning = switch(node, "switch_off", "wide", environment="wide").json["warning"]
     assert "offVariant" in warning and " more, which have their own" in warning
 
@@ -437,20 +442,6 @@ def test_a_guard_that_requires_a_rollout_gets_a_draft_that_can_be_rolled_out(nod
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
-def test_a_killed_flag_whose_default_is_on_is_not_presented_as_off(node):
-    definition = {"variants": ON_OFF, "defaultVariant": "on", "enabled": False}
-    node.add_environments("seeming")
-    assert "flag disable" in node.cli.expect(0, "flag", "set", "f", json.dumps(definition), "-e",
-                                             "seeming").stderr
-    assert "flag disable" in switch(node, "set", "g", value=definition).json["warning"]
-    assert served(node, "f", "seeming") is True
-    assert "KILLED" in node.cli.expect(0, "flag", "list", "-e", "seeming").stdout
-    assert "everyone gets on" in node.cli.on_terminal("flag", "list", "-e", "seeming", "--own")
-    assert node.cli.expect(0, "flag", "disable", "f", "-e", "seeming").stderr == ""
-    assert served(node, "f", "seeming") is False
-
-
-@pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_switching_respects_permissions_on_other_definitions():
     with Node() as node:
         prod = family(node, "f", {"percentage": 100})
@@ -469,11 +460,11 @@ def test_switching_respects_permissions_on_other_definitions():
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 def test_a_flag_without_an_off_variant_is_disabled_with_a_warning(node):
     node.add_environments("none")
-    node.rest.ask("PUT", "flags/color?environment=none", COLORS)
+    node.rest.ask("PUT", "flags/color?environment=none", dict(variants=dict(on=True)))
     for more in ["--dry-run"], []:
         assert "offVariant" in node.cli.expect(0, "flag", "disable", "color", "-e", "none",
                                                *more).stderr
-    assert stored(node, "color", "none") == dict(COLORS, state="DISABLED")
+    assert served(node, "color", "none") is None
     assert "DISABLED" in node.cli.expect(0, "flag", "list", "-e", "none").stdout
     typo = dict(COLORS, metadata={"offVariant": "green"})
     assert "offVariant" in node.rest.ask("PUT", "flags/typo", typo).json["detail"]
@@ -500,13 +491,6 @@ def test_switching_off_cannot_turn_a_guarded_feature_on(node, name, definition):
     node.rest.ask("PUT", "guards/" + name, {"flags": True, "approvals": 1})
     assert switch(node, "switch_off", name).json["code"] == "guard_approvals"
     assert switch(node, "disable", name).status == 200
-
-
-@pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
-def test_removing_kill_alone_is_refused_if_the_default_was_replaced(node):
-    assert switch(node, "switch_off", "by-hand", value=FLAGS["static"][0]).status == 200
-    answer = node.rest.ask("PUT", "flags/by-hand", dict(stored(node, "by-hand"), kill=False))
-    assert "confman flag enable" in answer.json["detail"]
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no flags")

@@ -11,7 +11,7 @@ from lib.web import curl
 
 COLOUR = {"state": "ENABLED", "variants": {"red": "#f00", "blue": "#00f"}, "defaultVariant": "red",
           "targeting": {"if": [{"ends_with": [{"var": "email"}, "@example.com"]}, "blue", None]},
-          "metadata": {"owner": "shop"}}
+          "metadata": {"owner": "shop", "offVariant": "red"}}
 
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")
@@ -79,7 +79,7 @@ class FlagTest(ServerTest):
         one = self.ofrep("colour", targetingKey="u", email="a@example.com")
         self.assertEqual((one.status, one.json),
                          (200, {"key": "colour", "reason": "TARGETING_MATCH", "value": "#00f",
-                                "variant": "blue", "metadata": {"owner": "shop"}}))
+                                "variant": "blue", "metadata": COLOUR["metadata"]}))
         other = self.ofrep("colour", targetingKey="u").json
         self.assertEqual((other["value"], other["reason"]), ("#f00", "DEFAULT"))
         missing = self.ofrep("none")
@@ -92,7 +92,7 @@ class FlagTest(ServerTest):
             self.assertEqual((a.status, a.json["errorCode"]), (status, code), a)
         self.put("colour", dict(COLOUR, state="DISABLED"))
         self.assertEqual(self.ofrep("colour").json,
-                         {"key": "colour", "reason": "DISABLED", "metadata": {"owner": "shop"}})
+                         {"key": "colour", "reason": "DISABLED", "metadata": COLOUR["metadata"]})
 
     def test_a_stream_that_cannot_go_on_says_read_anew(self):
         """From a revision that is compacted, or that a restored state does not have yet."""
@@ -183,8 +183,9 @@ class FlagTest(ServerTest):
         cli = [os.path.join(ROOT, confman_bin()), "flag"]
         more = ["--environment", heir, "--endpoint", self.node.endpoint]
         subprocess.run(cli + ["disable", "colour"] + more, check=True, capture_output=True)
-        self.assertNotIn("value", self.ofrep("colour").json)
-        out = subprocess.run(cli + ["delete", "colour"] + more, check=True, capture_output=True)
+        self.assertEqual(self.ofrep("colour", email="a@example.com").json["variant"], "red")
+        subprocess.run(cli + ["delete", "colour", "--force"] + more, check=True,
+                       capture_output=True)
         out = subprocess.run(cli + ["list"] + more, check=True, capture_output=True, text=True)
         self.assertRegex(out.stdout, "colour .*\\(from %s\\)" % base)
         self.assertEqual(self.ofrep("colour").json["value"], "#f00")
@@ -234,7 +235,7 @@ class FlagTest(ServerTest):
         self.put("base", {"target_users": ["u"], "kill": True})
         killed = self.call("POST", "/v1/flags/base:evaluate", {"context": {"targetingKey": "u"}})
         self.assertEqual((killed.json["value"], killed.json["reason"]), (False, "DISABLED"))
-        later = {"target_users": ["u"], "schedule": {"from": "2999-01-01T00:00:00Z"}}
+        later = {"target_users": ["u"], "kill": False, "schedule": {"from": "2999-01-01T00:00:00Z"}}
         self.put("base", later)
         told = self.call("POST", "/v1/flags/base:explain", {"context": {"targetingKey": "u"}}).json
         self.assertEqual((told["value"], told["trace"]),

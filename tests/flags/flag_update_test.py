@@ -50,7 +50,7 @@ class UpdateTest(ProjectTest):
             chosen.append([self.serves("f", {"targetingKey": f"u{i}"}) for i in range(15)])
         self.assertTrue(any(chosen[0]) and chosen == chosen[:1] * 3)
         self.flag("disable f -e dev")
-        self.assertIn("still off", self.flag("set f -e dev --percentage 0.5").stderr)
+        self.assertIn("stays switched off", self.flag("set f -e dev --percentage 0.5").stderr)
         self.assertEqual(self.stored("f")["audience"], "off")
         self.flag("enable f -e dev")
         self.assertIn("drops the flag's target users, owner;",

@@ -81,7 +81,8 @@ def configs_and_flags_are_as_written(world, step):
             flag = item["definition"]
             found[env, item["name"]] = Flag(flag.get("percentage", 0), flag.get("target_users", ()),
                                             flag.get("kill", False),
-                                            public=flag.get("metadata", {}).get("public", False))
+                                            flag.get("metadata", {}).get("public", False),
+                                            not (flag.get("kill") or flag.get("enabled", True)))
     expect_equal("the stored values", found, world.m.values)
 
 

@@ -11,24 +11,34 @@ from model.state import (APPS, PROJECTS, REFERENCE, SCHEMAS, Draft, Skip, area_o
 OUTDATED = "its effect or its reviewers may have changed"
 
 
-def leave_out(before, after, enables):
-    """The only place for what confman does not promise yet. An import, a new definition, apply,
-    promote and a rollback can switch a flag on again. A change that needs a batch is not atomic
-    either, but no step is that large."""
-    if switches_on(before, after) and not enables:
-        raise Skip
+def completed(m, writes, says_on=False):
+    """Returns the writes as they are stored: a flag that is off stays off. A definition that says
+    that it is on undoes only a definition that said the opposite."""
+    def complete(key, new):
+        old = m.effective(*key) if is_flag(key[1]) and new else None
+        if not old or new.off:
+            return new
+        if old.off:
+            new = new._replace(off=True, declared_off=False)
+        elif old.declared_off and not says_on:
+            new = new._replace(declared_off=True)
+        if new.is_off() and (new.percentage, new.users, new.public) == (
+                old.percentage, old.users, old.public):
+            raise Skip      # Whether it needs a review depends on the text of the definitions.
+        return new
+    return {key: complete(key, value) for key, value in writes.items()}
 
 
 def switches_on(before, after):
-    return any(is_flag(name) and before.effective(env, name).off and
-               after.effective(env, name) and not after.effective(env, name).off
+    return any(is_flag(name) and before.effective(env, name).is_off() and
+               after.effective(env, name) and not after.effective(env, name).is_off()
                for env in before.parents for name in before.names(env))
 
 
 def only_switches_off(m, writes):
     """Neither a review nor a quota holds such a change up."""
     return all(is_flag(name) and m.effective(env, name) and
-               value == m.effective(env, name)._replace(off=True)
+               value == m.effective(env, name)._replace(off=True, declared_off=False)
                for (env, name), value in writes.items())
 
 
@@ -56,8 +66,9 @@ def keep_type(m, who, env, name, value):
     return value if converted(value, old) is None else converted(value, old)
 
 
-def differing(m, who, writes):
+def differing(m, who, writes, enables=False, says_on=False):
     """For operations that skip equal values. They may still ask for the permission."""
+    writes = writes if enables else completed(m, writes, says_on)
     m.refuse(not all(m.may(who, "read", *key) for key in writes if key[0] in m.parents),
              "permission")
     if any(is_flag(key[1]) and m.values.get(key) == value for key, value in writes.items()):
@@ -149,10 +160,13 @@ def check_no_rollout(m, writes):
         m.doubt(True, "a rollout may depend on it")
 
 
-def change(m, who, writes, draft=None, raw=False, enables=False):
+def change(m, who, writes, draft=None, raw=False, enables=False, says_on=False):
     """Judges and makes a change, or proposes it as the draft of that name."""
+    given, writes = writes, writes if enables else completed(m, writes, says_on)
     before, after = m.copy(), written(m, writes)
-    leave_out(before, after, enables)
+    enables = enables or says_on
+    m.refuse(raw and given != writes or switches_on(before, after) and not enables,
+             "switches a flag on")
     check_permission(m, who, "propose" if draft else "write", writes)
     check_references(m, who, writes)
     if "${secret:secret/" in repr(writes) and not m.may(who, "read", "secret", "secret/misc/db"):

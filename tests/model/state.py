@@ -36,11 +36,15 @@ class Broken(Exception):
 class Flag(NamedTuple):
     percentage: int = 0     # 0 or 100, so that the model needs no hash
     users: tuple = ()
-    off: bool = False
+    off: bool = False       # by its switch
     public: bool = False
+    declared_off: bool = False
+
+    def is_off(self):
+        return self.off or self.declared_off
 
     def serves(self, user):
-        return not self.off and (self.percentage == 100 or user in self.users)
+        return not self.is_off() and (self.percentage == 100 or user in self.users)
 
 
 class User(NamedTuple):

@@ -328,7 +328,8 @@ class Managed(DirectoryTest):
             self.cli("apply")
         for flag in ("shop.k1", "shop.k2"):     # The second is inherited, so --prune deletes it.
             self.node.cli.must("flag", "disable", flag, "-e", "dev", token=self.token)
-            self.assert_needs_force("flag dev/%s: root switched it off" % flag)
+        self.assert_needs_force("flag dev/shop.k2: root switched it off")
+        self.assertIn("flag dev/shop.k1 stays switched off", self.cli("apply", "--force"))
 
     def test_a_wait_fails_with_the_rollout_which_is_not_repeated(self):
         self.root.put("flags/shop.w?environment=dev", dict(percentage=1))

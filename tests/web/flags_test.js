@@ -300,7 +300,7 @@ module.exports = {
       await page.see("while you were editing");
       if (moment === "overruled") {
         await page.hit("Switch on");
-        await page.getByRole("switch", { checked: true }).waitFor();
+        await page.see("stopped is on in default.");
         await page.reload();
       }
       if (moment === "reviewing") {
@@ -308,7 +308,7 @@ module.exports = {
         await page.see("The diff now shows");
         await page.hit("Publish");
       } else await page.publish();
-      await page.see("is published as version");
+      await page.see(moment === "overruled" ? "is published as version" : "Warning: flag stopped");
       assert.strictEqual(await variant("stopped", {}), moment === "overruled" ? "on" : "off");
       assert.strictEqual((await stored("stopped")).metadata.owner, "ann");
       await close(page);
@@ -343,7 +343,7 @@ module.exports = {
     await page.see("Switched off: everyone gets off.");
     await page.enter("Owner", "ann");
     await page.publish();
-    await page.see("published as version 3");
+    await page.see("Warning: flag usual stays switched off");
     assert.strictEqual(await variant("usual", {}), "off");
     await page.hit("usual in default", "switch");
     await page.see("usual is on in default.");
@@ -354,15 +354,19 @@ module.exports = {
     await api("DELETE", "flags/usual");
   },
 
-  async flags_that_are_killed_but_on_are_shown_as_on() {
-    const page = await opened("seeming", { ...ON_OFF, defaultVariant: "on", enabled: false });
-    await page.see("but the default variant is on.");
-    await page.getByRole("switch", { checked: true }).waitFor();
-    await page.hit("seeming in default", "switch");
+  async flags_are_switched_at_once_during_an_edit() {
+    const page = await opened("urgent", { percentage: 100 });
+    await page.enter("Owner", "ann");
+    await page.hit("urgent in default", "switch");
     await page.see("Switched off: everyone gets off.");
-    assert.strictEqual(await variant("seeming", {}), "off");
+    assert.strictEqual(await variant("urgent", { targetingKey: "bob" }), "off");
+    assert.strictEqual((await stored("urgent")).metadata, undefined);
+    await page.publish();
+    await page.see("Warning: flag urgent stays switched off");
+    assert.strictEqual((await stored("urgent")).metadata.owner, "ann");
+    assert.strictEqual(await variant("urgent", { targetingKey: "bob" }), "off");
     await close(page);
-    await api("DELETE", "flags/seeming");
+    await api("DELETE", "flags/urgent");
   },
 
   async flags_keep_a_later_edit_when_a_switch_is_undone() {

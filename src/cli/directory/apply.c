@@ -388,9 +388,12 @@ static int compare_again(struct directory_command *r)
     /* Keep the old list, because r->changes points into it. */
     const struct directory_objects first = r->current;
     r->current = (struct directory_objects){ 0 };
+    size_t warned = r->warnings.n;
     bool hushed = cli_mute_errors(true);
     int status = directory_fetch_current_state(r);
     cli_mute_errors(hushed);
+    while (warned < r->warnings.n) /* A new flag may have inherited a switch that is off. */
+        cli_error(EXIT_DONE, "warning: %s", r->warnings.items[warned++]);
     size_t n = status == EXIT_DONE ? report_differences(r, &first, &r->current) : 0;
     VEC_CLOSE(&r->current, &cli_heap);
     r->current = first;

@@ -163,7 +163,7 @@ static void add_stored(struct directory_command *r, const struct object_kind *ki
     if (kind == KIND(SEGMENT))
         segment_strip_suffix(&name);
     if (kind == KIND(FLAG))
-        value = directory_without_pinned_hash(r, name, value);
+        value = directory_flag_as_in_file(r, name, value);
     add(r, out,
         (struct managed_object){ .kind = kind,
                                  .name = name,

@@ -351,10 +351,10 @@ bool directory_is_derived(const struct directory_command *r, const struct object
 /* True for a config or flag that a project owns. */
 bool directory_is_project_data(const struct directory_command *r, const struct object_kind *kind,
                                struct span name);
-/* Removes the field "bucketing" from a stored flag of a project if the flag's file has none. The
- * server adds that field and keeps it, so the two would never be equal. */
-const struct jdoc *directory_without_pinned_hash(struct directory_command *r, struct span name,
-                                                 const struct jdoc *stored);
+/* Returns a stored flag without what the server adds and keeps: its hash, off variant and switch.
+ * With those, it would never equal its file. Warns if the flag stays off although its file is on. */
+const struct jdoc *directory_flag_as_in_file(struct directory_command *r, struct span name,
+                                             const struct jdoc *stored);
 /* Refuses files that define derived objects, or members without a project. */
 int directory_check_projects(struct directory_command *r);
 /* Adds to r->desired the environments that projects need and that no file declares. */

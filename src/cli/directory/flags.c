@@ -4,6 +4,7 @@
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
+#include "core/flagset/switch.h"
 #include "core/project/project.h"
 
 /* State for looking up flags and shared rules, either as the cluster has them now or, if `after` is
@@ -263,4 +264,50 @@ void directory_validate_feature_flags(struct directory_command *r)
     if (others)
         check_other_flags(&v);
     arena_close(&arena);
+}
+
+/* ---- what the server adds to a file's flag ---- */
+
+static const struct jdoc *without_hash(const struct jdoc *stored, struct arena *arena)
+{
+    struct jdoc rest = { .type = JDOC_OBJECT, .items = ARENA_ARRAY(arena, struct jdoc, stored->n) };
+    for (uint32_t i = 0; i < stored->n; i++)
+        if (!span_is(stored->items[i].name, "bucketing"))
+            rest.items[rest.n++] = stored->items[i];
+    return directory_parse_json(jdoc_serialize(&rest, arena), arena);
+}
+
+/* The cluster is read again after an apply. */
+static void warn_once(struct directory_command *r, const char *text)
+{
+    for (size_t i = 0; i < r->warnings.n; i++)
+        if (strcmp(r->warnings.items[i], text) == 0)
+            return;
+    directory_warn(r, text);
+}
+
+const struct jdoc *directory_flag_as_in_file(struct directory_command *r, struct span name,
+                                             const struct jdoc *stored)
+{
+    const struct managed_object *x = directory_objects_find(&r->desired, KIND(FLAG), name);
+    struct arena *arena = &r->scratch;
+    uint64_t steps = 0;
+    if (!x || !jdoc_is(stored, JDOC_OBJECT))
+        return stored;
+    if (!jdoc_get(x->node, "bucketing") && jdoc_get(stored, "bucketing") &&
+        directory_is_project_data(r, x->kind, name))
+        stored = without_hash(stored, arena);
+    struct span now = jdoc_serialize(stored, arena), next = flagset_complete(now, x->value, arena);
+    const struct jdoc *written = directory_parse_json(next, arena);
+    bool same = written && !jdoc_compare(written, stored, &steps, UINT64_MAX);
+    bool stays_off = flagset_switch_of(next, arena) != FLAG_IS_ON &&
+                     flagset_switch_of(now, arena) != FLAG_IS_ON &&
+                     flagset_switch_of(x->value, arena) == FLAG_IS_ON;
+    if (stays_off)
+        warn_once(r,
+                  arena_format(arena, "%s stays switched off; confman flag enable switches it on",
+                               directory_object_label(x->kind, name, arena)));
+    if (same)
+        return directory_parse_json(x->value, arena);
+    return stays_off ? directory_parse_json(flagset_clear_switch(now, arena), arena) : stored;
 }

@@ -359,6 +359,8 @@ static int dry_run(const struct checker *k, struct plan_step step, const char *m
     struct directory_command *r = k->run;
     const char *path =
         arena_format(&r->scratch, "/v1/txn?dry_run=%s%s", k->as_draft ? "draft" : "true", more);
+    if (r->needs_force && !strstr(path, "force")) /* Only a forced apply can follow this plan. */
+        path = arena_format(&r->scratch, "%s&force=true", path);
     return directory_send_request(r, "POST", directory_add_cli_options_to_url_query(r, path),
                                   directory_build_txn_body(r, step, false), answer);
 }

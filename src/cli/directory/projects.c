@@ -193,22 +193,6 @@ bool directory_is_project_data(const struct directory_command *r, const struct o
     return kind->scope == SCOPE_IN_ENVIRONMENT && is_project(r, project_name_of(key));
 }
 
-const struct jdoc *directory_without_pinned_hash(struct directory_command *r, struct span name,
-                                                 const struct jdoc *stored)
-{
-    const struct managed_object *x = directory_objects_find(&r->desired, KIND(FLAG), name);
-    if (!x || jdoc_get(x->node, "bucketing") || !jdoc_get(stored, "bucketing") ||
-        !directory_is_project_data(r, x->kind, name))
-        return stored;
-    struct jdoc *rest = ARENA_NEW(&r->scratch, struct jdoc);
-    struct jdoc *fields = ARENA_ARRAY(&r->scratch, struct jdoc, stored->n);
-    *rest = (struct jdoc){ .type = JDOC_OBJECT, .items = fields };
-    for (uint32_t i = 0; i < stored->n; i++)
-        if (!span_is(stored->items[i].name, "bucketing"))
-            fields[rest->n++] = stored->items[i];
-    return rest;
-}
-
 static bool is_deleted(const struct directory_command *r, struct span project)
 {
     return directory_manages_object(r, KIND(PROJECT), project) &&

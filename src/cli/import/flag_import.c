@@ -7,6 +7,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "core/flagset/export.h"
 #include "core/project/project.h"
 
 static void build_path(struct buf *path, const struct options *o, bool dry_run)
@@ -184,6 +185,24 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     return status;
 }
 
+/* Replaces the text of an export by that of the definitions that it was made of. */
+static int unpack_export(struct buf *text, struct arena *arena)
+{
+    struct jdoc *tree;
+    struct jdoc_fault fault;
+    if (!memmem(text->data, text->len, FLAGSET_EXPORT_SECTION, strlen(FLAGSET_EXPORT_SECTION)) ||
+        jdoc_read_large(buf_all(text), arena, &tree, &fault) != ERR_OK)
+        return EXIT_DONE;
+    const struct jdoc *file = tree;
+    const char *why = flagset_read_export(&file, arena);
+    if (why)
+        return cli_error(EXIT_USAGE, "flag import: %s", terminal_escape_single_line(why));
+    struct span unpacked = jdoc_serialize(file, arena);
+    buf_reset(text);
+    buf_span(text, unpacked);
+    return EXIT_DONE;
+}
+
 /* Runs `confman flag import`. Numbers in flagd files keep their exact text. Numbers in other
  * systems' formats are parsed, because converting those formats needs arithmetic. */
 int cli_run_flag_import_command(const struct options *o, struct arena *arena)
@@ -195,6 +214,8 @@ int cli_run_flag_import_command(const struct options *o, struct arena *arena)
     json_t *file = NULL;
     buf_open(&text, arena->alloc);
     int status = cli_read_file_and_convert_to_json(name, &text);
+    if (status == EXIT_DONE && text.len && strcmp(format, "flagd") == 0)
+        status = unpack_export(&text, arena);
     if (status == EXIT_DONE) {
         enum err e =
             jsonr_parse_file_contents(buf_all(&text), strcmp(format, "flagd") == 0, &file, why);

@@ -814,6 +814,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
     check_active_rollout(c, op, key);
+    config_check_flag_switch(c, op, key);
     /* Run check_variants only if check_prerequisites has passed. An error from check_variants
      * quotes shared rules, and it is check_prerequisites that verifies that the caller may read
      * them. */

@@ -50,6 +50,8 @@ bool config_check_environment_of_put(struct validator *c, const struct kv_put *p
 void config_validate_environment_write(struct validator *c, struct span key, bool deletes);
 /* Checks the put of a flag or segment. c->variants must be open (check_needs.c). */
 void config_check_flag_needs(struct validator *c, const struct kv_put *put);
+/* Refuses a deletion or a raw put that would switch the flag `key` on (check_flag.c). */
+void config_check_flag_switch(struct validator *c, const struct kv_op *op, struct span key);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
 

@@ -396,6 +396,12 @@ struct change_error {
     int64_t version; /* the key's current version; negative if not reported */
 };
 
+/* The flags that one warning names (change/flag_write.h). */
+struct flag_list {
+    char text[CHANGE_WARNING_MAX];
+    size_t n, unnamed; /* all of them, and those for which the text has no room */
+};
+
 struct draft_request;
 struct import;
 struct promotion;
@@ -414,6 +420,9 @@ struct change_set {
      * several arenas. */
     char warning[CHANGE_WARNING_MAX];
     size_t n_warnings;
+    struct flag_notes {
+        struct flag_list stay_off, off_variants;
+    } flags;
     struct span file_warnings; /* from parsing an imported file, as a JSON array; may be empty */
     /* The changes of an import or rollback, if they were computed in advance and are few enough for
      * one transaction. */
@@ -512,6 +521,7 @@ void change_set_parse_items(struct change_set *c, struct arena *arena);
 void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Adds a warning to the response. NULL is none. */
 void change_set_warn(struct change_set *c, const char *text);
+void change_set_clear_warnings(struct change_set *c);
 /* Returns the warnings as one text, or NULL. */
 const char *change_set_warning(const struct change_set *c, struct arena *arena);
 /* Gives a write that names no type the type that the config has or inherits. Returns why the value

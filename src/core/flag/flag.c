@@ -233,19 +233,9 @@ static const struct {
     const char *name;
     enum err (*take)(struct making *m, const struct fval_member *v);
 } members[] = {
-    { "state", take_state },
-    { "variants", take_variants },
-    { "defaultVariant", take_nothing }, /* when all variants are known */
-    { "targeting", take_targeting },
-    { "metadata", take_metadata },
-    { "bucketing", take_bucketing },
-    { "percentage", take_percentage },
-    { "target_users", take_users },
-    { "kill", take_kill },
-    { "prerequisites", take_needs },
-    { "schedule", take_schedule },
-    { "description", take_nothing },
-    { "enabled", take_enabled },
+#define FLAG_FIELD(name, take, flagd, rollout) { name, take },
+#include "core/flag/field.def"
+#undef FLAG_FIELD
 };
 
 static enum err take_member(struct making *m, const struct fval_member *v)
@@ -258,17 +248,11 @@ static enum err take_member(struct making *m, const struct fval_member *v)
     return ERR_FLAG_INVALID;
 }
 
-static void check_switch_metadata(struct flag *f, const struct fval *metadata)
+static void check_off_variant(struct flag *f, const struct fval *metadata)
 {
     const struct fval *off = fval_find(metadata, SPAN(FLAG_OFF_VARIANT));
     if (off && off->type == FVAL_TEXT && find_variant(f, fval_span(off)) < 0)
         f->tolerated = "/metadata/" FLAG_OFF_VARIANT ": there is no variant of this name";
-    /* Removing "kill" alone would leave the off variant as the default. */
-    if (fval_find(metadata, SPAN(FLAG_SAVED_DEFAULT)))
-        f->tolerated =
-            "/metadata/" FLAG_SAVED_DEFAULT ": only a flag that is off has this; move it "
-            "to defaultVariant, or use confman flag enable of release 0.4 or later, with "
-            "--draft if the flag is guarded";
 }
 
 static enum err finish(struct making *m, const struct fval *def)
@@ -296,7 +280,7 @@ static enum err finish(struct making *m, const struct fval *def)
     f->first = find_variant(f, name);
     if (f->first < 0 && first && first->type == FVAL_TEXT)
         return refuse(m, "/defaultVariant: there is no variant of this name");
-    check_switch_metadata(f, fval_find(def, SPAN("metadata")));
+    check_off_variant(f, fval_find(def, SPAN("metadata")));
     return ERR_OK;
 }
 
@@ -683,7 +667,7 @@ static void evaluate(const struct flag *f, const struct flag_context *c, int dep
         tell(c, "the flag is disabled: the caller's own default holds");
         give(f, -1, FLAG_DISABLED, out);
     } else if (f->killed) {
-        tell(c, "the kill switch is on: the default variant");
+        tell(c, "the flag is switched off: its rules do not apply");
         give(f, f->first, FLAG_DISABLED, out);
     } else if (c->now_ms < f->from_ms || (f->until_ms && c->now_ms >= f->until_ms)) {
         tell(c, "outside of the schedule: the default variant");

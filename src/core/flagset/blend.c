@@ -385,13 +385,29 @@ static void side_write(const struct side *s, struct span common, struct buf *out
                    first, rule_len, rule);
 }
 
-static void copy_member(const struct side *s, const char *name, struct buf *out)
+static const struct {
+    const char *name;
+    enum { BLENDED, SPLITTING, FIXED, OLD } how;
+} fields[] = {
+#define FLAG_FIELD(name, take, flagd, rollout) { name, rollout },
+#include "core/flag/field.def"
+#undef FLAG_FIELD
+};
+
+/* Writes the fields that are not blended. Returns the name of one that must not differ, or NULL. */
+static const char *copy_fields(const struct side *old, const struct side *new, struct buf *out)
 {
-    struct span raw = raw_of(&s->stored, name);
-    if (raw.len) {
-        buf_format(out, ",\"%s\":", name);
-        buf_span(out, raw);
+    bool old_splits = flagset_may_split(&old->plain), new_splits = flagset_may_split(&new->plain);
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
+        const char *name = fields[i].name;
+        bool from_new = fields[i].how == SPLITTING && new_splits;
+        struct span raw = raw_of(from_new ? &new->stored : &old->stored, name);
+        if ((fields[i].how == FIXED || (from_new && old_splits)) && !field_is_equal(old, new, name))
+            return name;
+        if (fields[i].how != BLENDED && raw.len)
+            buf_format(out, ",\"%s\":%.*s", name, SPAN_ARG(raw));
     }
+    return NULL;
 }
 
 const char *flagset_build_conditional(struct span before, struct span after, struct span condition,
@@ -402,14 +418,9 @@ const char *flagset_build_conditional(struct span before, struct span after, str
     size_t start = out->len;
     if (!read_side(before, arena, old) || !read_side(after, arena, new))
         return "its stored definition is not valid";
-    bool new_splits = flagset_may_split(&new->plain);
-    if (!field_is_equal(old, new, "prerequisites"))
-        return "prerequisites cannot change in a rollout";
     if (flagset_is_public(before, arena) != flagset_is_public(after, arena))
         return "a rollout cannot make a flag public or private; keep its mark, or change that "
                "first";
-    if (!field_is_equal(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
-        return "bucketing cannot change in a rollout";
     struct span common = span_is(new->first, "null") ? new->first : old->first;
     /* Refuse to change the default variant of a flag with prerequisites. Every user with an unmet
      * prerequisite gets that variant, including users outside the rollout's waves. */
@@ -421,10 +432,9 @@ const char *flagset_build_conditional(struct span before, struct span after, str
         return "the value of a variant cannot change in a rollout: give the new value a new name";
     buf_text(out, ",\"defaultVariant\":");
     buf_span(out, common);
-    copy_member(old, "metadata", out);
-    copy_member(old, "description", out);
-    copy_member(old, "prerequisites", out);
-    copy_member(new_splits ? new : old, "bucketing", out);
+    const char *fixed = copy_fields(old, new, out);
+    if (fixed)
+        return arena_format(arena, "%s cannot change in a rollout", fixed);
     buf_text(out, ",\"targeting\":{\"if\":[");
     buf_span(out, condition);
     exclude_foreign_variants(new, old, arena);

@@ -121,18 +121,33 @@ static double percentage_of(const struct fval *def)
     return v && v->type == FVAL_NUMBER ? v->number : 0;
 }
 
-/* Whether flagd's form can say what the flag does. */
-static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_hash hash)
+static const struct {
+    const char *name;
+    enum { TRANSLATED, HASH, UNSUPPORTED, COMMENT } how;
+    const char *why;
+} fields[] = {
+#define FLAG_FIELD(name, take, flagd, rollout) { name, flagd, "flagd has no " name },
+#include "core/flag/field.def"
+#undef FLAG_FIELD
+};
+
+const char *flagset_why_not_plain(const struct fval *def, struct flagset *s, enum flagset_hash hash)
 {
-    const struct fval *needs = fval_find(def, SPAN("prerequisites"));
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
-    bool share = percentage_of(def) > 0 && percentage_of(def) < 100;
-    if (flagset_is_killed(def)) /* It is sent without its rules. */
-        return true;
-    if ((needs && needs->n) || (targeting && is_ours(targeting, s, 0)))
-        return false;
-    return is_own_hash(fval_find(def, SPAN("bucketing")), hash) ||
-           !(share || (targeting && flagset_may_split(targeting)));
+    double share = percentage_of(def);
+    bool splits = (share > 0 && share < 100) || (targeting && flagset_may_split(targeting));
+    if (flagset_says_off(def)) /* It is sent without its rules. */
+        return NULL;
+    if (targeting && is_ours(targeting, s, 0))
+        return FLAGSET_OWN_OPERATOR;
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
+        const struct fval *v = fval_find(def, span_text(fields[i].name));
+        if (fields[i].how == UNSUPPORTED && v && (v->type != FVAL_LIST || v->n))
+            return fields[i].why;
+        if (fields[i].how == HASH && splits && !is_own_hash(v, hash))
+            return "it splits users by another hash";
+    }
+    return NULL;
 }
 
 /* ---- targeting ---- */
@@ -210,7 +225,7 @@ static void targeting_write(const struct fval *def, struct writing *w)
     const struct fval_member *rule = flagset_member(def, "targeting");
     bool shorthand = is_short(def);
     bool ruled = rule && rule->value.type == FVAL_OBJECT && rule->value.n;
-    if (flagset_is_killed(def) || !(ruled || shorthand))
+    if (flagset_says_off(def) || !(ruled || shorthand))
         return;
     name_write(w, SPAN("targeting"));
     if (schedule) {
@@ -278,20 +293,7 @@ static bool read_sayable(struct flagset *s, struct span text, enum flagset_hash 
 {
     char why[FLAG_WHY_MAX];
     return fval_read(text, &s->all->spare, def, why) == ERR_OK && def->type == FVAL_OBJECT &&
-           can_be_said(def, s, hash);
-}
-
-/* A flag that is switched off compiles despite a broken shared rule. A provider could reject the
- * whole document for that rule. */
-static bool sends_broken_rule(struct flagset *s, const struct fval *def)
-{
-    const struct fval *targeting = fval_find(def, SPAN("targeting"));
-    const struct fval *state = fval_find(def, SPAN("state"));
-    const struct rule *rule;
-    char why[FLAG_WHY_MAX];
-    return targeting && targeting->n && state && span_is(fval_span(state), "DISABLED") &&
-           !flagset_is_killed(def) &&
-           rule_compile(targeting, s->rules, &s->all->spare, &rule, why) != ERR_OK;
+           !flagset_why_not_plain(def, s, hash);
 }
 
 /* The segments that a document needs besides the shared ones. */
@@ -322,8 +324,6 @@ static void entry_write(struct flagset *s, struct span name, enum flagset_hash h
     if (!read_sayable(s, flagset_definition(s, name), hash, &def) &&
         !read_sayable(s, kv_value(flagset_find(s, name, NULL)), hash, &def))
         return;
-    if (sends_broken_rule(s, &def))
-        return;
     name_write(w, name);
     flagset_plain_write(&def, false, w->out);
     segments->hidden = false;
@@ -338,7 +338,7 @@ static void entry_write(struct flagset *s, struct span name, enum flagset_hash h
 /* Go's provider rejects the whole document if a shared rule has fewer than 3 bytes, such as [] or
  * 18. Such a constant is sent as a longer rule that gives the same value. A rule that providers
  * cannot evaluate is left out, like the flags that use it. */
-static void shared_write(struct flagset *s, const bool *used, struct buf *out)
+void flagset_plain_write_shared(struct flagset *s, const bool *used, struct buf *out)
 {
     const struct fval *shared = &s->shared;
     struct writing w = { .out = out };
@@ -382,7 +382,7 @@ static void document_write(struct flagset *s, const struct flagset_part *part,
                s->uncached_bytes - compiled_before > FLAGSET_UNCACHED_BYTES_MAX;
     }
     buf_text(b, "},\"$evaluators\":");
-    shared_write(s, segments.used, b);
+    flagset_plain_write_shared(s, segments.used, b);
     buf_text(b, ",\"metadata\":{\"flagSetId\":");
     fval_write(&id, b);
     buf_format(b, ",\"version\":\"%lld\"}}", (long long)kv_revision(s->kv));

@@ -77,6 +77,12 @@ bool flagset_may_split(const struct fval *v);
 bool flagset_is_killed(const struct fval *def);
 /* Writes a definition in flagd's form. `merged`: it becomes part of a rollout's definition. */
 void flagset_plain_write(const struct fval *def, bool merged, struct buf *out);
+/* Writes the shared segments, and those of the others that are `used`. */
+void flagset_plain_write_shared(struct flagset *s, const bool *used, struct buf *out);
+/* Returns why flagd would not give the flag's results, or NULL. */
+const char *flagset_why_not_plain(const struct fval *def, struct flagset *s,
+                                  enum flagset_hash hash);
+#define FLAGSET_OWN_OPERATOR "it has an operator that flagd lacks"
 
 /* ---- switch.c ---- */
 
@@ -90,6 +96,9 @@ struct edit {
 struct span flagset_edit(const struct fval *object, const struct edit *edits, size_t n,
                          struct arena *arena);
 bool flagset_read(struct span text, struct arena *arena, struct fval *def); /* False: no object. */
+
+bool flagset_says_off(const struct fval *def);
+struct span flagset_drop_saved_default(struct span definition, struct arena *arena);
 
 /* ---- targeting.c, simple_rule.c ---- */
 

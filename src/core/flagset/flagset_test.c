@@ -1,6 +1,8 @@
 #include "base/check.h"
 #include "base/test.h"
 #include "core/flagset/flagset.h"
+#include "base/format.h"
+#include "core/flagset/export.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -220,8 +222,7 @@ TEST(flagset_document_says_what_flagd_can)
           "\"off\",\"targeting\":{\"fractional\":[[\"on\",1250],[\"off\",8750]]}}" },
         { "{\"target_users\":[\"u\"],\"state\":\"DISABLED\"}",
           "{\"state\":\"DISABLED\",\"variants\":{\"on\":true,\"off\":false},\"defaultVariant\":"
-          "\"off\",\"targeting\":{\"if\":[{\"in\":[{\"var\":\"targetingKey\"},[\"u\"]]},\"on\","
-          "null]}}" },
+          "\"off\"}" },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[true,\"a\"]},\"kill\":true}",
           "{\"state\":\"ENABLED\",\"variants\":{\"a\":1}}" },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"if\":[true,\"a\"]},\"schedule\":{\"from\":"
@@ -250,7 +251,8 @@ TEST(flagset_document_says_what_flagd_can)
         { "{\"variants\":{\"a\":1},\"bucketing\":{\"algorithm\":\"flagd2\",\"seed\":\"s\"},"
           "\"targeting\":{\"fractional\":[[\"a\",1]]}}",
           NULL },
-        { "{\"variants\":{\"a\":1},\"targeting\":{\"$ref\":\"x\"},\"state\":\"DISABLED\"}", NULL },
+        { "{\"variants\":{\"a\":1},\"targeting\":{\"$ref\":\"x\"},\"state\":\"DISABLED\"}",
+          "{\"state\":\"DISABLED\",\"variants\":{\"a\":1}}" },
         { "{\"variants\":{\"a\":1},\"targeting\":{\"$ref\":\"x\"},\"kill\":true}",
           "{\"state\":\"ENABLED\",\"variants\":{\"a\":1}}" },
         { "{", NULL },
@@ -468,4 +470,71 @@ TEST(flagset_applies_a_switch_to_a_newer_definition)
                        "{\"defaultVariant\":\"on\",\"targeting\":{\"var\":\"v\"},"
                        "\"state\":\"DISABLED\"}"));
     EXPECT(switches_to("damaged", "{\"kill\":true}", "{\"kill\":true}"));
+}
+
+/* True if the field changes what flagd, or else a rollout, gets of a flag. */
+static bool translates_differently(const char *field, bool rollout)
+{
+    static const char *const base = "{\"variants\":{\"on\":1,\"off\":2},\"defaultVariant\":\"off\"";
+    const char *rule = strstr(field, "targeting") ? "" : ",\"percentage\":50";
+    struct alloc alloc;
+    struct arena arena;
+    struct span results[2];
+    alloc_heap(&alloc);
+    arena_open(&arena, &alloc);
+    for (int i = 0; i < 2; i++) {
+        struct span text =
+            arena_format_span(&arena, "%s%s%s%s}", base, rule, i ? "," : "", i ? field : "");
+        text = flagset_drop_repeated_fields(text, &arena);
+        struct jdoc *file;
+        struct jdoc_fault fault;
+        struct buf b;
+        buf_open(&b, &alloc);
+        if (rollout)
+            (void)flagset_build_conditional(text, text, SPAN("true"), &arena, &b);
+        else if (!jdoc_read(arena_format_span(&arena, "{\"flags\":{\"f\":%.*s}}", SPAN_ARG(text)),
+                            &arena, &file, &fault))
+            flagset_write_export(file, FLAGSET_FLAGD2, &alloc, &b);
+        results[i] = arena_take(&arena, &b);
+        const uint8_t *end = memmem(results[i].data, results[i].len, FLAGSET_EXPORT_SECTION, 9);
+        results[i].len = end ? (size_t)(end - results[i].data) : results[i].len;
+    }
+    bool differs = results[1].len && !span_equal(results[0], results[1]);
+    arena_close(&arena);
+    return differs;
+}
+
+TEST(flagset_drops_no_field_in_an_export_or_a_rollout)
+{
+    static const struct {
+        const char *name;
+        enum { TRANSLATED, HASH, UNSUPPORTED, COMMENT } flagd;
+    } fields[] = {
+#define FLAG_FIELD(name, take, flagd, rollout) { name, flagd },
+#include "core/flag/field.def"
+#undef FLAG_FIELD
+    };
+    /* One for each row of the table, in its order. */
+    static const char *const examples[] = {
+        "\"state\":\"DISABLED\"",
+        "\"variants\":{\"on\":3,\"off\":4}",
+        "\"defaultVariant\":\"on\"",
+        "\"targeting\":{\"var\":\"v\"}",
+        "\"percentage\":5",
+        "\"target_users\":[\"u\"]",
+        "\"schedule\":{\"from\":\"2030-01-31T12:00:00Z\"}",
+        "\"enabled\":false",
+        "\"kill\":true",
+        "\"metadata\":{\"a\":1}",
+        "\"description\":\"d\"",
+        "\"prerequisites\":[{\"flag\":\"x\",\"variant\":\"y\"}]",
+        "\"bucketing\":\"goff\"",
+    };
+    _Static_assert(sizeof(examples) / sizeof(*examples) == sizeof(fields) / sizeof(*fields),
+                   "a new field needs an example");
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
+        EXPECT(strncmp(examples[i] + 1, fields[i].name, strlen(fields[i].name)) == 0);
+        EXPECT(translates_differently(examples[i], true));
+        EXPECT(translates_differently(examples[i], false) == (fields[i].flagd != COMMENT));
+    }
 }

@@ -4,6 +4,7 @@
  * not know. A flag that is off therefore uses only fields that every release understands: it has
  * "kill", and its off variant as its default. If that replaces another default, the other one is
  * kept in the metadata until the flag is switched on. */
+#include "core/flagset/switch.h"
 #include "core/flagset/flagset_int.h"
 
 static void put_field(struct span name, struct span value, struct buf *out)
@@ -56,6 +57,12 @@ static bool has_type(const struct fval *def, const char *name, enum fval_type ty
     return v && v->type == type;
 }
 
+static bool has_state(const struct fval *def, const char *state)
+{
+    const struct fval *v = fval_find(def, SPAN("state"));
+    return v && span_is(fval_span(v), state);
+}
+
 bool flagset_read(struct span text, struct arena *arena, struct fval *def)
 {
     char why[FLAG_WHY_MAX];
@@ -93,6 +100,14 @@ static const struct fval_member *off_variant(const struct fval *plain)
     return has_type(variants, "off", FVAL_TRUE) ? NULL : flagset_member(variants, "off");
 }
 
+static struct span quoted(struct span text, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    fval_write(&(struct fval){ .type = FVAL_TEXT, .n = (uint32_t)text.len, .text = text.data }, &b);
+    return arena_take(arena, &b);
+}
+
 struct span flagset_switch_off(struct span definition, struct arena *arena)
 {
     struct fval def, plain;
@@ -110,13 +125,7 @@ struct span flagset_switch_off(struct span definition, struct arena *arena)
     if (flagset_member(&def, "state"))
         edits[n++] = (struct edit){ "state", SPAN("\"ENABLED\"") };
     if (!has_first || !span_equal(fval_span(&first->value), off->name)) {
-        struct buf name;
-        buf_open(&name, arena->alloc);
-        fval_write(&(struct fval){ .type = FVAL_TEXT,
-                                   .n = (uint32_t)off->name.len,
-                                   .text = off->name.data },
-                   &name);
-        edits[n++] = (struct edit){ "defaultVariant", arena_take(arena, &name) };
+        edits[n++] = (struct edit){ "defaultVariant", quoted(off->name, arena) };
         /* Metadata cannot hold null, so false stands for a flag without a default. */
         if (!flagset_is_killed(&def) || !saved_default(&def))
             edits[n++] = save_default(&def, has_first ? first->raw : SPAN("false"), arena);
@@ -159,8 +168,7 @@ struct span flagset_keep_kill_switch(struct span now, struct span next, struct a
     struct fval def;
     if (!flagset_read(now, arena, &def))
         return SPAN_NONE;
-    const struct fval *state = fval_find(&def, SPAN("state"));
-    if (state && span_is(fval_span(state), "DISABLED"))
+    if (has_state(&def, "DISABLED"))
         return flagset_disable(next, arena);
     if (!has_type(&def, "kill", FVAL_TRUE))
         return SPAN_NONE;
@@ -174,4 +182,199 @@ bool flagset_serves_off_variant(struct span definition, struct arena *arena)
     return flagset_read(definition, arena, &def) &&
            flagset_read(flagset_switch_off(definition, arena), arena, &off) &&
            fval_same(&def, &off);
+}
+
+/* ---- the switch ---- */
+
+static bool has_switch(const struct fval *def)
+{
+    return has_type(def, "kill", FVAL_TRUE) && has_type(def, "enabled", FVAL_FALSE);
+}
+
+bool flagset_says_off(const struct fval *def)
+{
+    return flagset_is_killed(def) || has_state(def, "DISABLED");
+}
+
+enum flag_switch flagset_switch_of(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    if (!flagset_is_flag_switched_off(definition, arena) ||
+        flagset_is_killed_but_on(definition, arena) || !flagset_read(definition, arena, &def))
+        return FLAG_IS_ON;
+    return has_switch(&def) ? FLAG_SWITCHED_OFF : FLAG_DECLARED_OFF;
+}
+
+struct span flagset_set_switch(struct span definition, bool serves_value, struct arena *arena)
+{
+    const struct edit both[] = { { "kill", SPAN("true") }, { "enabled", SPAN("false") } };
+    struct span off = serves_value ? flagset_switch_off(definition, arena) : SPAN_NONE;
+    struct fval def;
+    if (!flagset_read(off.len ? off : flagset_disable(definition, arena), arena, &def))
+        return SPAN_NONE;
+    return flagset_edit(&def, both, 2, arena);
+}
+
+struct span flagset_clear_switch(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    if (!flagset_read(definition, arena, &def))
+        return SPAN_NONE;
+    /* An "enabled" that follows "kill" was added with it, unless the flag has nothing else. */
+    bool added = has_switch(&def) &&
+                 flagset_member(&def, "enabled") > flagset_member(&def, "kill") &&
+                 (flagset_member(&def, "variants") || flagset_member(&def, "percentage") ||
+                  flagset_member(&def, "target_users"));
+    return flagset_switch_on(
+        flagset_edit(&def, &(struct edit){ "enabled", SPAN_NONE }, added, arena), arena);
+}
+
+struct span flagset_drop_saved_default(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    if (!flagset_read(definition, arena, &def) || !saved_default(&def))
+        return definition;
+    struct edit metadata = save_default(&def, SPAN_NONE, arena);
+    return flagset_edit(&def, &metadata, 1, arena);
+}
+
+/* Returns `next` with the fields that say "off" in `now`, and whose opposite it does not say. Only
+ * "kill" itself undoes "kill", because that is all that release 0.4 stores for its switch, and
+ * every flagd file has a state. */
+static struct span keep_declared(const struct fval *now, const struct fval *def, struct span next,
+                                 bool is_copy, struct arena *arena)
+{
+    bool enables = !is_copy && (has_state(def, "ENABLED") || has_type(def, "enabled", FVAL_TRUE));
+    struct edit edits[2];
+    size_t n = 0;
+    if (has_type(now, "kill", FVAL_TRUE) && (is_copy || !has_type(def, "kill", FVAL_FALSE)))
+        edits[n++] = (struct edit){ "kill", SPAN("true") };
+    else if (has_type(now, "enabled", FVAL_FALSE) && !enables)
+        edits[n++] = (struct edit){ "enabled", SPAN("false") };
+    if (has_state(now, "DISABLED") && !enables)
+        edits[n++] = (struct edit){ "state", SPAN("\"DISABLED\"") };
+    return n ? flagset_edit(def, edits, n, arena) : next;
+}
+
+static bool has_same_field(const struct fval *a, const struct fval *b, const char *name)
+{
+    const struct fval *x = fval_find(a, span_text(name)), *y = fval_find(b, span_text(name));
+    return x && y ? fval_same(x, y) : x == y;
+}
+
+/* Makes a definition that says "kill" or "enabled": false serve its off variant. `old` is NULL for
+ * a new flag. */
+static struct span serve_off_variant(const struct fval *old, struct span next, struct arena *arena)
+{
+    struct fval def;
+    if (!flagset_read(next, arena, &def) || !flagset_is_killed(&def) ||
+        has_state(&def, "DISABLED") || flagset_serves_off_variant(next, arena))
+        return next;
+    const struct fval *metadata = fval_find(&def, SPAN("metadata"));
+    bool was_killed = old && flagset_is_killed(old);
+    /* What an earlier release stored keeps its result when it is written again. */
+    if (was_killed && has_same_field(old, &def, "defaultVariant") &&
+        has_same_field(fval_find(old, SPAN("metadata")), metadata, FLAG_OFF_VARIANT))
+        return next;
+    /* A default of null asks for the default in the application's code. */
+    if (!was_killed && has_type(&def, "defaultVariant", FVAL_NULL) &&
+        !flagset_member(metadata, FLAG_OFF_VARIANT))
+        return next;
+    struct span off = flagset_switch_off(next, arena);
+    if (off.len)
+        return off;
+    return flagset_is_killed_but_on(next, arena) ? flagset_disable(next, arena) : next;
+}
+
+struct span flagset_keep_off(struct span now, struct span next, bool is_copy, struct arena *arena)
+{
+    struct fval old, def;
+    enum flag_switch was = flagset_switch_of(now, arena);
+    bool replaces = flagset_is_flag_switched_off(now, arena) && flagset_read(now, arena, &old);
+    if (!flagset_read(next, arena, &def) || (is_copy && was == FLAG_IS_ON))
+        return next;
+    /* Its writer has read a flag that was off, and removed only the field that says so. */
+    if (!flagset_says_off(&def) && saved_default(&def))
+        return flagset_keep_off(now, flagset_switch_on(next, arena), is_copy, arena);
+    if (was == FLAG_SWITCHED_OFF && !has_switch(&def))
+        return flagset_set_switch(next, !has_state(&old, "DISABLED"), arena);
+    if (was == FLAG_DECLARED_OFF && !flagset_says_off(&def))
+        next = keep_declared(&old, &def, next, is_copy, arena);
+    return serve_off_variant(replaces ? &old : NULL, next, arena);
+}
+
+/* ---- the off variant ---- */
+
+static bool read_both(struct span definition, struct arena *arena, struct fval *def,
+                      struct fval *plain)
+{
+    return flagset_read(definition, arena, def) && read_plain(def, arena, plain);
+}
+
+struct span flagset_off_variant(struct span definition, struct arena *arena)
+{
+    struct fval def, plain;
+    const struct fval_member *off =
+        read_both(definition, arena, &def, &plain) ? off_variant(&plain) : NULL;
+    return off ? off->name : SPAN_NONE;
+}
+
+struct span flagset_name_off_variant(struct span definition, struct span name, struct arena *arena)
+{
+    struct fval def, plain;
+    if (!read_both(definition, arena, &def, &plain) ||
+        !fval_find(fval_find(&plain, SPAN("variants")), name))
+        return SPAN_NONE;
+    struct span metadata =
+        flagset_edit(fval_find(&def, SPAN("metadata")),
+                     &(struct edit){ FLAG_OFF_VARIANT, quoted(name, arena) }, 1, arena);
+    return flagset_edit(&def, &(struct edit){ "metadata", metadata }, 1, arena);
+}
+
+static const struct fval *named_off_variant(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    return flagset_read(definition, arena, &def)
+               ? fval_find(fval_find(&def, SPAN("metadata")), SPAN(FLAG_OFF_VARIANT))
+               : NULL;
+}
+
+struct span flagset_keep_off_variant(struct span now, struct span next, struct arena *arena)
+{
+    const struct fval *name = named_off_variant(now, arena);
+    if (!name || name->type != FVAL_TEXT || named_off_variant(next, arena))
+        return next;
+    struct span named = flagset_name_off_variant(next, fval_span(name), arena);
+    return named.len ? named : next;
+}
+
+static bool means_on(const struct fval_member *variant)
+{
+    return variant->value.type == FVAL_TRUE || span_is(variant->name, "on");
+}
+
+struct span flagset_choose_off_variant(struct span definition, struct arena *arena)
+{
+    struct fval def, plain;
+    if (!read_both(definition, arena, &def, &plain) || off_variant(&plain))
+        return definition;
+    const struct fval *variants = fval_find(&plain, SPAN("variants"));
+    const struct fval *first = fval_find(&plain, SPAN("defaultVariant"));
+    const struct fval_member *choice =
+        first && first->type == FVAL_TEXT ? fval_find_member(variants, fval_span(first)) : NULL;
+    /* Naming one would change what this definition asks to serve, which is no value. */
+    if (!variants || variants->type != FVAL_OBJECT || (!choice && flagset_is_killed(&def)))
+        return definition;
+    for (uint32_t i = 0; i < variants->n && (!choice || means_on(choice)); i++)
+        choice = &variants->members[i];
+    return choice && !means_on(choice) ? flagset_name_off_variant(definition, choice->name, arena)
+                                       : definition;
+}
+
+struct span flagset_complete(struct span now, struct span next, struct arena *arena)
+{
+    next = flagset_keep_off_variant(now, next, arena);
+    if (!now.len || flagset_off_variant(now, arena).data)
+        next = flagset_choose_off_variant(next, arena);
+    return flagset_keep_off(now, next, false, arena);
 }

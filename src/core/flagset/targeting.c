@@ -268,8 +268,6 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
           ruled || new.percentage > 0 || field(&new.def, "percentage") },
         { "schedule", field(&old.def, "schedule"), field(&new.def, "schedule") },
         { "prerequisites", field(&old.def, "prerequisites"), field(&new.def, "prerequisites") },
-        { "kill switch", flagset_is_killed(&old.def),
-          field(&new.def, "kill") || field(&new.def, "enabled") || field(&new.def, "state") },
         { "description", field(&old.def, "description"), field(&new.def, "description") },
         { "owner", field(was, "owner"), field(is, "owner") },
         { "tags", field(was, "tags"), field(is, "tags") },

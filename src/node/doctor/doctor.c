@@ -310,6 +310,12 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
         c->idle_rule = find_idle_quota(n->machine.limit, arena);
 }
 
+static bool may_read_key(void *survey, struct span key)
+{
+    return call_may_access_list_item(&((struct survey *)survey)->request,
+                                     call_acl_resource_for_key(CALL_READ, key));
+}
+
 /* The rotation of a secret is shown to its readers, and any other to root. */
 static void add_rotations(struct survey *s, struct node *n)
 {
@@ -537,6 +543,7 @@ static void respond(struct survey *s)
     c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
+    c->switches = doctor_find_weak_switches(n->machine.kv, may_read_key, s, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
     add_page_keys(s, n);

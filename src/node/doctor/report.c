@@ -19,6 +19,7 @@ static const char *const check_names[DOCTOR_CHECKS] = {
     [DOCTOR_SINKS] = "sinks",
     [DOCTOR_REGIONS] = "regions",
     [DOCTOR_GUARDS] = "guards",
+    [DOCTOR_FLAGS] = "flags",
     [DOCTOR_ROTATIONS] = "rotations",
 };
 

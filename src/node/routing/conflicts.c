@@ -7,7 +7,7 @@
  * another region lists the conflict as superseded. A conflict is hidden while its key has the lost
  * value. */
 #include "base/format.h"
-#include "core/flagset/flagset.h"
+#include "core/flagset/switch.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
 #include "core/secret/secret.h"
@@ -531,11 +531,9 @@ static struct span value_to_restore(const struct machine *m, const struct confli
                                  (unsigned long long)t->writer, (unsigned long long)t->serial,
                                  (long long)t->amount);
     /* The write's author did not know that the flag is off now. */
-    struct span off = now && span_starts(c->of.key, keys_prefix(KEYS_FLAG))
-                          ? flagset_keep_kill_switch(kv_value(now), c->of.value, arena)
-                          : SPAN_NONE;
-    if (off.len)
-        return off;
+    if (now && span_starts(c->of.key, keys_prefix(KEYS_FLAG)) &&
+        flagset_switch_of(kv_value(now), arena) != FLAG_IS_ON)
+        return flagset_keep_off(kv_value(now), c->of.value, true, arena);
     return region_conflict_restore_value(m->region, &c->of,
                                          stored ? kv_create_revision(stored) : INT64_MAX, arena);
 }

@@ -16,6 +16,7 @@
 #include "base/format.h"
 #include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/switch.h"
 #include "core/region/table/era.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
@@ -312,6 +313,8 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
         off = flagset_apply_kill_switch(kv_value(now), kv_value(override), &n->turn);
     if (!stays_off(off, override, &n->turn))
         off = flagset_apply_kill_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
+    if (flagset_switch_of(kv_value(override), &n->turn) == FLAG_SWITCHED_OFF)
+        off = flagset_set_switch(off, flagset_serves_off_variant(off, &n->turn), &n->turn);
     buf_open(&body, &n->alloc);
     jsonw_open(&w, &body);
     jsonw_object(&w);

@@ -9,7 +9,7 @@
 #include "base/number.h"
 #include "base/text.h"
 #include "core/config/config.h"
-#include "core/flagset/flagset.h"
+#include "core/flagset/switch.h"
 #include "core/keys/keys.h"
 #include "node/routing/recover.h"
 
@@ -97,8 +97,8 @@ static const struct jdoc *value_to_offer(const struct lost_write *w, const struc
         return value;
     buf_open(&text, arena->alloc);
     jdoc_write(value, &text);
-    struct span off = flagset_keep_kill_switch(kv_value(now), arena_take(arena, &text), arena);
-    return off.len && jdoc_read_large(off, arena, &switched, &fault) == ERR_OK ? switched : value;
+    struct span off = flagset_keep_off(kv_value(now), arena_take(arena, &text), true, arena);
+    return jdoc_read_large(off, arena, &switched, &fault) == ERR_OK ? switched : value;
 }
 
 static bool is_in_effect(const struct lost_write *w)

@@ -3,7 +3,7 @@ import json
 from typing import Any
 
 from lib.http_client import b64
-from model.rules import change, differing, keep_type
+from model.rules import change, differing, keep_type, switches_on, written
 from model.state import Flag, Skip, as_text, is_flag, same
 from model.step import Step
 from model.world import expect_equal, store_key
@@ -83,7 +83,7 @@ class Delete(Step):
                   if env == self.env and name.startswith(self.name)}
         if not writes:
             raise Skip
-        change(m, self.who, writes, self.draft, raw=self.api == "etcd", enables=True)
+        change(m, self.who, writes, self.draft, raw=self.api == "etcd")
 
     def has_dry_run(self):
         return super().has_dry_run() and not (self.api == "rest" and is_flag(self.name))
@@ -280,6 +280,10 @@ class Rollback(Step):
             is_back = versions[-1] is not None and any(same(versions[-1], v) for v in versions[:-2])
             (m.doubt if is_flag(self.name) else m.refuse)(is_back, "already rolled back")
             writes = {(self.env, self.name): versions[-2]}
+            now = m.values.get((self.env, self.name))
+            if is_flag(self.name) and now and not versions[-2] and (
+                    now.off or switches_on(m, written(m, writes))):
+                writes = {}     # The flag is not deleted, so that it stays off.
         change(m, self.who, differing(m, self.who, writes), self.draft)
 
     def rest(self, c):

@@ -56,10 +56,10 @@ class Switch(Step):
 
     def model(self, m):
         flag = current(m, self.who, self.env, self.name)
-        if not flag or flag.off != self.on:
+        if not flag or (not flag.is_off() if self.on else flag.off):
             raise Skip
-        writes = {(self.env, self.name): flag._replace(off=not self.on)}
-        change(m, self.who, differing(m, self.who, writes), self.draft, enables=self.on)
+        writes = {(self.env, self.name): flag._replace(off=not self.on, declared_off=False)}
+        change(m, self.who, differing(m, self.who, writes, self.on), self.draft, enables=self.on)
 
     def rest(self, c):
         switch = dict(op="switch_on" if self.on else "switch_off", kind="flag", key=self.name)

@@ -161,7 +161,8 @@ class Schedule(OnDraft):
         fields = dict(of=pick_draft(d), soon=d.chance(0.5))
         if d.chance(0.7) and fields["soon"]:
             area = d.area
-            fields["meanwhile"] = d.draw(OPERATIONS[d.choice(("Set", "Member", "EndUser"))])[0]
+            fields["meanwhile"] = d.draw(OPERATIONS[d.choice(
+                ("Set", "Member", "EndUser", "Switch"))])[0]
             d.area = area
         return fields
 

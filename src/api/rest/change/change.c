@@ -277,7 +277,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->consent = &call->consent;
     c->now_ms = call->now_ms;
     if (!c->given && !c->is_planned) /* Otherwise the warnings come from an earlier plan. */
-        c->n_warnings = 0;
+        change_set_clear_warnings(c);
     if (c->draft && c->draft->verb == DRAFT_GET) {
         draft_told(call, kv, arena, out);
         return;

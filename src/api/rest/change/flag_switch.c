@@ -4,6 +4,7 @@
 #include "api/rest/change/change.h"
 #include "base/format.h"
 #include "core/config/change/flag_hash.h"
+#include "core/flagset/switch.h"
 #include "core/flagset/targeting.h"
 #include "core/project/project.h"
 
@@ -27,10 +28,14 @@ static void append_write(const struct jdoc *item, struct span definition, struct
 {
     buf_text(b, b->len ? ",{\"value\":" : "[{\"value\":");
     buf_span(b, definition);
+    if (!is_op(item, "update"))
+        buf_format(b, ",\"op\":\"switch_%s\"", switches_off(item) ? "off" : "on");
     for (uint32_t i = 0; i < item->n; i++) {
         struct span name = item->items[i].name;
         bool part = span_is(name, "percentage") || span_is(name, "users") ||
                     span_is(name, "rules") || span_is(name, "public");
+        if (span_is(name, "off_variant") && is_op(item, "switch_off"))
+            continue;
         if (span_is(name, "op") || span_is(name, "value") || (part && is_op(item, "update")))
             continue;
         buf_text(b, ",");
@@ -111,26 +116,16 @@ static void warn(struct rest_call *call, struct span key, const char *text, stru
     change_set_warn(call->change, arena_text(arena, utf8_truncate(all, CHANGE_WARNING_MAX - 1)));
 }
 
-static const char *rollback_warning(const struct change *x, const struct kv *kv,
-                                    struct arena *arena)
-{
-    const struct kv_version *now = kv_get(kv, x->key, 0);
-    bool undoes = now && flagset_keep_kill_switch(kv_value(now), x->value, arena).len &&
-                  !flagset_is_flag_switched_off(x->value, arena);
-    return undoes ? "the flag is switched off, and the rollback switches it on" : NULL;
-}
-
 void flag_warn_of_changes(struct rest_call *call, const struct kv *kv, struct arena *arena)
 {
     struct change_set *c = call->change;
     for (const struct change *x = c->items; x < c->items + c->n && !c->n_warnings; x++) {
         if (x->deletes || !span_starts(x->key, keys_prefix(KEYS_FLAG)))
             continue;
-        if (call->route == ROUTE_ROLLBACK)
-            warn(call, x->key, rollback_warning(x, kv, arena), arena);
-        else if (flagset_is_killed_but_on(x->value, arena))
+        if (flagset_is_killed_but_on(x->value, arena))
             change_set_warn(c, FLAG_STILL_ON_WARNING);
-        else if (!call->flag_switch && !x->has_version) /* Who names a version has read it. */
+        /* Who names a version has read it. */
+        else if (call->route == ROUTE_TXN && !call->flag_switch && !x->has_version)
             warn(call, x->key, flag_replacement_warning(call, kv, x->key, x->value, arena), arena);
     }
 }
@@ -146,8 +141,7 @@ static bool stays_on(const struct rest_call *call, const struct kv *kv, struct s
     for (size_t i = 1; i < levels; i++)
         if (span_equal(chain[i], ancestor))
             return config_caller_may_read(call->world, key) &&
-                   (!flagset_is_flag_switched_off(kv_value(own), arena) ||
-                    flagset_is_killed_but_on(kv_value(own), arena));
+                   flagset_switch_of(kv_value(own), arena) == FLAG_IS_ON;
     return false;
 }
 
@@ -190,17 +184,26 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, stru
     warn(call, key, text[0] ? text : NULL, arena);
 }
 
-static struct span switched_off(struct rest_call *call, const struct kv *kv, struct span key,
-                                bool disables, struct span definition, struct arena *arena)
+static const char *switch_off(struct rest_call *call, const struct kv *kv, const struct jdoc *item,
+                              struct span key, struct span *definition, struct arena *arena)
 {
-    struct span off = disables ? SPAN_NONE : flagset_switch_off(definition, arena);
-    const char *fallback = "applications use the fallback in their code, because the flag has no "
-                           "off variant; name one in its metadata, as \"" FLAG_OFF_VARIANT "\"";
-    const char *text = off.len || disables ? "" : fallback;
-    if (call->change->as == CHANGE_AS_ROLLOUT && !flagset_is_flag_switched_off(definition, arena))
+    const struct jdoc *variant = jdoc_get(item, "off_variant");
+    bool serves_value = is_op(item, "switch_off");
+    const char *text = "";
+    if (variant)
+        *definition = jdoc_is(variant, JDOC_STRING)
+                          ? flagset_name_off_variant(*definition, variant->text, arena)
+                          : SPAN_NONE;
+    if (variant && !definition->len)
+        return "the off variant must be one of the flag's variants; confman flag get shows them";
+    if (serves_value && !flagset_off_variant(*definition, arena).data)
+        text = "applications use the fallback in their code, because the flag has no off variant; "
+               "name one with --off-variant, or in its metadata as \"" FLAG_OFF_VARIANT "\"";
+    if (call->change->as == CHANGE_AS_ROLLOUT && !flagset_is_flag_switched_off(*definition, arena))
         text = "the flag stays on for most users; without --rollout, it is switched off at once";
     warn_of_switch_off(call, kv, key, text, arena);
-    return off.len ? off : flagset_disable(definition, arena);
+    *definition = flagset_set_switch(*definition, serves_value, arena);
+    return NULL;
 }
 
 static const char *update(struct rest_call *call, const struct kv *kv, const struct jdoc *item,
@@ -212,10 +215,8 @@ static const char *update(struct rest_call *call, const struct kv *kv, const str
     const char *refusal = flagset_update(definition, item, project, arena), *state = NULL;
     if (refusal || flagset_is_killed_but_on(*definition, arena))
         return refusal;
-    if (flagset_is_flag_switched_off(*definition, arena))
-        state = "the flag is still off; confman flag enable switches it on";
-    else if (!jdoc_get(item, "percentage") && !jdoc_get(item, "public") &&
-             span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
+    if (!jdoc_get(item, "percentage") && !jdoc_get(item, "public") &&
+        span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
         state = "everyone still gets the flag; to limit it, set the percentage to 0";
     for (int rules = 1; rules >= 0 && before.len; rules--) {
         const struct jdoc *list = jdoc_get(item, rules ? "rules" : "users");
@@ -252,9 +253,10 @@ static enum err plan_operation(struct rest_call *call, const struct kv *kv, cons
         return e;
     if (updates)
         refusal = update(call, kv, item, key, &definition, arena);
+    else if (switches_off(item))
+        refusal = switch_off(call, kv, item, key, &definition, arena);
     else
-        definition = switches_off(item) ? switched_off(call, kv, key, own, definition, arena)
-                                        : flagset_switch_on(definition, arena);
+        definition = flagset_clear_switch(definition, arena);
     if (!refusal && !definition.len)
         refusal = "the flag's definition is damaged; write it again";
     append_write(item, definition, b);

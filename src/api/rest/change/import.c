@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "core/flagset/export.h"
 #include "wire/docfile/docfile.h"
 
 /* ---- what is asked ---- */
@@ -163,7 +164,10 @@ static enum err read_document(const struct rest_call *call, struct span body, co
     *detail = docfile_check_for_kubernetes_secret(&file);
     if (*detail)
         return ERR_BAD_REQUEST;
-    m->document = file.root;
+    const struct jdoc *root = file.root;
+    if (m->flags && (*detail = flagset_read_export(&root, arena)) != NULL)
+        return ERR_BAD_REQUEST;
+    m->document = root;
     if (file.n_warnings)
         call->change->file_warnings = warnings_json(&file, arena);
     return ERR_OK;

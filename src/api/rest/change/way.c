@@ -174,6 +174,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->consent = &call->consent;
     change_set_warn(c, planned->n_warnings ? planned->warning : NULL);
     c->n_warnings = planned->n_warnings;
+    c->flags = planned->flags;
     /* What only a rollback may do does not hold when the draft is published. */
     call->consent.accepted = call->consent.restores_all = call->consent.as_draft = false;
     if (planned->as == CHANGE_AS_DRAFT)

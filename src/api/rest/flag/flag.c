@@ -11,7 +11,7 @@
 #include "base/format.h"
 #include "base/time.h"
 #include "core/config/change/origin.h"
-#include "core/config/change/flag_hash.h"
+#include "core/config/change/flag_write.h"
 #include "core/flagset/segment.h"
 #include "core/flagset/simple_rule.h"
 #include "core/flagset/targeting.h"
@@ -417,14 +417,17 @@ static enum err plan_put(struct rest_call *c, const struct kv *kv, struct arena 
     struct kv_txn *t = &c->request.txn;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, t->n_success);
     t->success = memcpy(ops, t->success, t->n_success * sizeof(*ops));
-    ops[0].put.value = c->flag->body;
-    const char *mark = public_warning(c, kv, ops[0].put.key, c->flag->body, arena);
+    struct change_set set = { .world = c->world, .consent = &c->consent };
+    struct change x = { .key = ops[0].put.key, .value = c->flag->body };
+    *detail = flag_complete(&set, kv, &x, FLAG_WRITTEN, arena);
+    ops[0].put.value = x.value;
+    c->warning = flag_notes_text(&set, arena);
+    const char *mark = public_warning(c, kv, x.key, x.value, arena);
     if (mark)
         rest_warn(c, mark, arena);
-    const char *dropped = flag_replacement_warning(c, kv, ops[0].put.key, c->flag->body, arena);
+    const char *dropped = flag_replacement_warning(c, kv, x.key, x.value, arena);
     if (dropped && !c->flag->create_only) /* Who sets a precondition has read the flag. */
         rest_warn(c, dropped, arena);
-    *detail = flag_pin_hash(kv, ops[0].put.key, arena, &ops[0].put.value);
     return *detail ? ERR_FLAG_INVALID : ERR_OK;
 }
 

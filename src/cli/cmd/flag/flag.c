@@ -5,7 +5,7 @@
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/client.h"
-#include "cli/cmd/cmd.h"
+#include "cli/cmd/flag/flag_int.h"
 #include "cli/contexts.h"
 #include "cli/document.h"
 #include "cli/dry_run.h"
@@ -155,8 +155,7 @@ int cli_run_flag_history_command(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* For editing: the stored definition, not the mix that a rollout serves. */
-static int read_stored(const struct options *o, bool latest, struct arena *arena, json_t **out)
+int flag_read_stored(const struct options *o, bool latest, struct arena *arena, json_t **out)
 {
     struct buf path;
     buf_open(&path, arena->alloc);
@@ -171,7 +170,7 @@ static int read_stored(const struct options *o, bool latest, struct arena *arena
 static int run_get_one(const struct options *o, struct arena *arena)
 {
     json_t *f;
-    int status = o->json ? request_ask(o, arena, &f) : read_stored(o, false, arena, &f);
+    int status = o->json ? request_ask(o, arena, &f) : flag_read_stored(o, false, arena, &f);
     if (status == EXIT_DONE && f) {
         door_print(json_object_get(f, "definition"), true);
         json_decref(f);
@@ -201,7 +200,7 @@ static int suggest_definition(const struct options *o, const char *word)
                      environment ? " --environment " : "", environment ? environment : "");
 }
 
-static json_t *operation(const struct options *o, const char *op, json_t *value)
+json_t *flag_operation(const struct options *o, const char *op, json_t *value)
 {
     return json_pack("{s:s,s:s,s:s,s:O*}", "op", op, "kind", "flag", "key", o->args[1], "value",
                      value);
@@ -220,9 +219,7 @@ static void print_done(const struct options *o, const json_t *answer)
            terminal_escape_single_line(o->args[1]), jsonr_get_string(item, "environment"));
 }
 
-/* Takes over `change`. With `invalid`, the server's objection to the change sets that instead of
- * being printed. */
-static int send_change(const struct options *o, json_t *change, bool *invalid)
+int flag_send_change(const struct options *o, json_t *change, bool *invalid)
 {
     struct buf path, body;
     json_t *answer = NULL;
@@ -269,7 +266,7 @@ static bool try_txn(const struct options *o, const char *op, json_t *value, int 
 {
     bool direct = !cli_change_way(o) && !dry_run_is_active();
     if (!direct)
-        *status = send_change(o, operation(o, op, value), &direct);
+        *status = flag_send_change(o, flag_operation(o, op, value), &direct);
     return !direct;
 }
 
@@ -387,14 +384,14 @@ static int run_update(const struct options *o)
     double percentage = strtod(share ? share : "0", &end);
     if (end == share || (*end && strcmp(end, "%") != 0) || !(percentage >= 0 && percentage <= 100))
         return cli_error(EXIT_USAGE, "flag set: --percentage must be a number from 0 to 100");
-    json_t *change = operation(o, "update", NULL);
+    json_t *change = flag_operation(o, "update", NULL);
     if (share)
         json_object_set_new(change, "percentage", json_real(percentage));
     if (option_flag(o, "public") || option_flag(o, "no-public"))
         json_object_set_new(change, "public", json_boolean(option_flag(o, "public")));
     put_list(o, change, "users", "users", "no-users", ',');
     put_list(o, change, "rules", "rule", "no-rules", 0);
-    int status = send_change(o, change, NULL);
+    int status = flag_send_change(o, change, NULL);
     if (status == EXIT_DONE && !cli_change_way(o))
         cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     return status;
@@ -500,58 +497,13 @@ static int evaluate(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* ---- transactions ---- */
-
-/* An inherited flag has no version in this environment yet. */
-static int64_t own_version(const json_t *flag)
-{
-    return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
-}
-
-/* A project refuses such a change and lists its environments. To read the flag first would
- * only find that "default" lacks it. */
-static bool lacks_environment(const struct options *o)
-{
-    return o->project_record && !option_given(o, "environment");
-}
-
-/* The flag is read first for --own, and for the message that explains a missing flag. */
-static int run_disable(const struct options *o, struct arena *arena)
-{
-    json_t *flag = NULL;
-    int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
-    if (status == EXIT_DONE)
-        status = send_change(o, operation(o, "switch_off", NULL), NULL);
-    json_decref(flag);
-    return status;
-}
-
-/* Fails after a concurrent change, because that change may be a kill. */
-static int run_enable(const struct options *o, struct arena *arena)
-{
-    json_t *flag = NULL;
-    int status = lacks_environment(o) ? EXIT_DONE : read_stored(o, true, arena, &flag);
-    if (status == EXIT_DONE &&
-        cli_flag_is_overridden_in_region(o, option_text(o, "environment"), o->args[1]))
-        status = cli_error(EXIT_REFUSED,
-                           "flag enable %s: it is switched off in this region only, and stays off "
-                           "until the home region has that change. When the home is reachable, run "
-                           "confman flag disable there, then enable it",
-                           o->args[1]);
-    if (status == EXIT_DONE) {
-        json_t *change = operation(o, "switch_on", NULL);
-        json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status = send_change(o, change, NULL);
-    }
-    json_decref(flag);
-    return status;
-}
-
 /* ---- confman flag ---- */
 
 static const struct cli_option opt_delete_force = { "force", OPTION_FLAG,
-                                                    .text = "change or delete a flag even if "
-                                                            "other flags depend on it" };
+                                                    .text =
+                                                        "change or delete a flag even if "
+                                                        "other flags depend on it, or it is "
+                                                        "off and would inherit one that is on" };
 static const struct cli_option opt_set_force = { "force", OPTION_FLAG,
                                                  .text = "allow a prerequisite that is missing" };
 static const struct cli_option opt_name_prefix = { "prefix", OPTION_FLAG,
@@ -562,6 +514,12 @@ static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBE
                                                                 "this revision" };
 static const struct cli_option opt_definition = {
     "definition", OPTION_TEXT, "JSON", .text = "try this definition instead of the published one"
+};
+static const struct cli_option opt_serve = { "off-variant", OPTION_TEXT, "VARIANT",
+                                             .text = "make this the flag's off variant" };
+static const struct cli_option opt_bucketing = {
+    "bucketing", OPTION_TEXT, "flagd2|flagd3",
+    .text = "the hash of the flagd that reads the file (default: flagd2)"
 };
 static const struct cli_option opt_format = { "format", OPTION_TEXT,
                                               "flagd|launchdarkly|unleash|growthbook|goff",
@@ -614,12 +572,12 @@ static const struct cli_verb flag_verbs[] = {
       .method = "POST", .path = "/v1/flags/$1:explain?environment", .prepare = write_context,
       .text = "evaluate a flag, and show each step",
       .options = { &opt_environment, &opt_definition } },
-    { "enable NAME", VERB_WRITES, run_enable, .names = { NAMES_FLAG, .arg = 1 },
+    { "enable NAME", VERB_WRITES, flag_run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
       .options = { WRITE_OPTIONS, &opt_own } },
-    { "disable NAME", VERB_WRITES, run_disable, .names = { NAMES_FLAG, .arg = 1 },
+    { "disable NAME", VERB_WRITES, flag_run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everyone gets its off variant",
-      .options = { WRITE_OPTIONS, &opt_own } },
+      .options = { WRITE_OPTIONS, &opt_own, &opt_serve } },
     { "history NAME", VERB_READS, cli_run_flag_history_command, .names = { NAMES_FLAG, .arg = 1 },
       .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_history_revision } },
@@ -636,8 +594,9 @@ static const struct cli_verb flag_verbs[] = {
                    &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
     { "export [PREFIX]", VERB_READS, cli_run_flag_export_command,
       .names = { NAMES_FLAG, .arg = 1, .or_all = true },
-      .text = "print flags as a file for import; without PREFIX, include the shared rules",
-      .options = { &opt_environment, &opt_inherited, &opt_revision } },
+      .text =
+          "print flags as a file for flagd and import; without PREFIX, include the shared rules",
+      .options = { &opt_environment, &opt_inherited, &opt_revision, &opt_bucketing } },
     { "import [FILE|-]", VERB_WRITES, cli_run_flag_import_command, .names = { .kind = NAMES_FULL },
       .text = "read a flagd file, or an export of another system",
       .options = { WRITE_OPTIONS, &opt_format, &opt_dry_run, &opt_delete_force } },

@@ -1,8 +1,10 @@
-/* `confman flag export`: writes an environment's flags as a file that `flag import` reads. */
+/* `confman flag export`: writes an environment's flags as a file for flagd and `flag import`. */
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
+#include "cli/output.h"
 #include "cli/refusal.h"
+#include "core/flagset/export.h"
 
 /* Fetches one page of flags. It requests the stable definitions, not those that a rollout has
  * staged. */
@@ -62,8 +64,54 @@ static int add_segments(const struct options *o, int64_t revision, json_t *rules
     return status;
 }
 
+static void name_left_out(const json_t *file)
+{
+    const json_t *section = json_object_get(file, FLAGSET_EXPORT_SECTION);
+    const char *name;
+    json_t *entry;
+    json_object_foreach(json_object_get(section, "flags"), name, entry)
+    {
+        const char *why = jsonr_get_string(entry, "left_out");
+        if (why[0])
+            cli_error(EXIT_DONE,
+                      "flag export: %s is left out for flagd, and kept for flag import: %s",
+                      terminal_escape_single_line(name), why);
+    }
+}
+
+static int print_file(const json_t *stored, enum flagset_hash hash, struct arena *arena)
+{
+    char why[JSONR_WHY_MAX];
+    struct jdoc *tree;
+    struct jdoc_fault fault;
+    struct buf b;
+    json_t *file = NULL;
+    buf_open(&b, arena->alloc);
+    jsonr_write_lossless(stored, &b);
+    enum err e = jdoc_read_large(arena_take(arena, &b), arena, &tree, &fault);
+    buf_open(&b, arena->alloc);
+    if (e == ERR_OK) {
+        flagset_write_export(tree, hash, arena->alloc, &b);
+        e = jsonr_parse_file_contents(buf_all(&b), true, &file, why);
+    }
+    buf_close(&b);
+    if (e != ERR_OK)
+        return cli_error(EXIT_REFUSED,
+                         "flag export: the flags are too large for one file; give a PREFIX");
+    door_print(file, true);
+    name_left_out(file);
+    json_decref(file);
+    return fflush(stdout) != 0 || ferror(stdout)
+               ? cli_error(EXIT_REFUSED, "standard output cannot be written")
+               : EXIT_DONE;
+}
+
 int cli_run_flag_export_command(const struct options *o, struct arena *arena)
 {
+    const char *bucketing = option_text_or(o, "bucketing", "flagd2");
+    enum flagset_hash hash = strcmp(bucketing, "flagd3") == 0 ? FLAGSET_FLAGD3 : FLAGSET_FLAGD2;
+    if (hash == FLAGSET_FLAGD2 && strcmp(bucketing, "flagd2") != 0)
+        return cli_error(EXIT_USAGE, "flag export: --bucketing must be flagd2 or flagd3");
     json_t *flags = json_object(), *rules = json_object(), *page;
     json_t *file = json_pack("{s:o}", "flags", flags);
     int64_t revision = option_number(o, "revision");
@@ -82,11 +130,8 @@ int cli_run_flag_export_command(const struct options *o, struct arena *arena)
         status = add_segments(o, revision, rules);
     if (json_object_size(rules))
         json_object_set(file, "$evaluators", rules);
-    if (status == EXIT_DONE) {
-        door_print(file, true);
-        if (fflush(stdout) != 0 || ferror(stdout))
-            status = cli_error(EXIT_REFUSED, "standard output cannot be written");
-    }
+    if (status == EXIT_DONE)
+        status = print_file(file, hash, arena);
     if (status == EXIT_DONE && !json_object_size(flags))
         cli_explain_empty_result(o,
                                  "no flag found; check the prefix, --environment and --inherited");

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/siphash.h"
 #include "core/config/config_int.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/kill_switch.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -52,12 +53,18 @@ void change_set_warn(struct change_set *c, const char *text)
     memcpy(c->warning, text, len + 1);
 }
 
+void change_set_clear_warnings(struct change_set *c)
+{
+    c->n_warnings = 0;
+    c->flags = (struct flag_notes){ 0 };
+}
+
 const char *change_set_warning(const struct change_set *c, struct arena *arena)
 {
+    const char *flags = flag_notes_text(c, arena), *text = c->n_warnings ? c->warning : NULL;
     if (c->n_warnings > 1)
-        return arena_format(arena, "%s (%zu configs have such a warning)", c->warning,
-                            c->n_warnings);
-    return c->n_warnings ? c->warning : NULL;
+        text = arena_format(arena, "%s (%zu configs have such a warning)", text, c->n_warnings);
+    return flags && text ? arena_format(arena, "%s; %s", flags, text) : flags ? flags : text;
 }
 
 struct span change_set_format_json_pointer_to_field(const struct change_set *c, size_t index,

@@ -6,9 +6,9 @@
 #include "base/number.h"
 #include "core/config/change/batch.h"
 #include "core/config/change/share.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/project.h"
-#include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 
 enum { VERSIONS_SEARCHED = 100 };
@@ -152,28 +152,12 @@ static bool went_back(const struct change *x, const struct kv_version **history,
     return history[0]->tombstone && is_value(history[n - 1], *x);
 }
 
-/* Deleting a flag switches it on if its environment then inherits one that is on. */
-static bool switches_on(const struct change *x, const struct kv *kv, struct span environment,
-                        struct span name, struct arena *arena)
-{
-    struct span chain[ENVIRONMENT_LEVELS_MAX];
-    struct change after = *x;
-    size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
-    for (size_t i = 1; i < n && after.deletes; i++)
-        after = as_change(kv_get(kv, flag_build_store_key(KEYS_FLAG, chain[i], name, arena), 0));
-    return !after.deletes && !flagset_is_flag_switched_off(after.value, arena);
-}
-
 static void write_conflicts(struct jsonw *w, const struct change *x, const struct finding *f,
                             const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *history[VERSIONS_SEARCHED];
     size_t n = kv_versions(kv, x->key, 0, history, VERSIONS_SEARCHED);
     struct change now = as_change(n ? history[0] : NULL);
-    struct span environment, name = span_from(x->key, keys_prefix(KEYS_SCHEMA).len);
-    enum reference_kind kind = LINK_CONFIG;
-    if (!span_starts(x->key, keys_prefix(KEYS_SCHEMA)))
-        (void)link_parse_store_key(x->key, &kind, &environment, &name);
     bool repeats = checksum_of(x) == f->own.checksum;
     bool by_others =
         n && checksum_of(&now) != f->own.checksum && kv_updated_ms(history[0]) > f->own.since_ms;
@@ -182,8 +166,7 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     if (f->manager.len) {
         reason = "managed";
         detail = arena_format(arena, "the directory \"%.*s\" manages it", SPAN_ARG(f->manager));
-    } else if (by_others && kind == LINK_FLAG && flagset_is_flag_switched_off(now.value, arena) &&
-               switches_on(x, kv, environment, name, arena)) {
+    } else if (x->deletes && flag_hides_one_that_is_on(kv, NULL, x->key, arena)) {
         reason = "kill_switch";
         detail = arena_format(arena, "%.*s switched it off, and this would switch it on again",
                               SPAN_ARG(user));

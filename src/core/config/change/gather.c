@@ -2,7 +2,7 @@
  * so no pointers into it are kept, and each step resumes from a key. */
 #include <stdio.h>
 #include "base/check.h"
-#include "core/config/change/flag_hash.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/promote.h"
 #include "core/config/change/segments.h"
 #include "core/config/config_int.h"
@@ -38,7 +38,8 @@ struct batch_planner *batch_planner_open(struct change_set *c, struct arena *are
     buf_open(&g->place, arena->alloc);
     if (c->draft) /* Its changes are known already. */
         return g;
-    c->unchanged = c->n_faults = c->n_warnings = 0;
+    c->unchanged = c->n_faults = 0;
+    change_set_clear_warnings(c);
     if (c->promotion)
         c->promotion->done = (struct promotion_progress){ 0 };
     return g;
@@ -59,19 +60,28 @@ static void set_cursor(struct batch_planner *g, struct span key)
     g->from = buf_all(&g->place);
 }
 
+/* The changes are planned ahead, so a flag may be switched off before they are written. */
+static void require_version(struct change *x, const struct kv_version *now)
+{
+    x->has_version = true;
+    x->version = now ? kv_get_cumulative_version_number(now) : 0;
+}
+
+/* Returns NULL if the key is a flag that is left as it is. */
 static struct change *add_change(struct batch_planner *g, struct span key,
                                  const struct kv_version *was, bool there)
 {
-    struct change *x = change_set_add_item(g->c, g->arena);
-    x->key = arena_copy(g->arena, key);
-    x->deletes = was == NULL;
-    x->there = there;
+    struct change x = { .key = arena_copy(g->arena, key), .deletes = !was, .there = there };
     if (was) {
-        x->value = arena_copy(g->arena, kv_value(was));
-        x->type = was->type;
+        x.value = arena_copy(g->arena, kv_value(was));
+        x.type = was->type;
     }
-    g->bytes += x->key.len + x->value.len;
-    return x;
+    if (!flag_complete_implied(g->c, g->kv, &x, g->arena))
+        return NULL;
+    if (span_starts(key, keys_prefix(KEYS_FLAG)))
+        require_version(&x, kv_get(g->kv, key, 0));
+    g->bytes += x.key.len + x.value.len;
+    return memcpy(change_set_add_item(g->c, g->arena), &x, sizeof(x));
 }
 
 bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b)
@@ -81,14 +91,10 @@ bool config_versions_have_same_value(const struct kv_version *a, const struct kv
 
 /* ---- imports ---- */
 
-static enum err pin_hash(struct batch_planner *g, struct change *x)
+static enum err complete_flag(struct batch_planner *g, struct change *x)
 {
-    struct span pinned = x->value;
-    if (flag_pin_hash(g->kv, x->key, &g->scratch, &pinned))
-        return ERR_FLAG_INVALID;
-    if (pinned.len != x->value.len)
-        x->value = arena_copy(g->arena, pinned);
-    return ERR_OK;
+    require_version(x, kv_get(g->kv, x->key, 0));
+    return flag_complete(g->c, g->kv, x, FLAG_WRITTEN, g->arena) ? ERR_FLAG_INVALID : ERR_OK;
 }
 
 static bool compare_file_step(struct batch_planner *g, size_t budget)
@@ -105,7 +111,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
          * even if it only counts the unchanged ones. */
         g->err = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
         if (g->err == ERR_OK && c->import->flags)
-            g->err = pin_hash(g, x);
+            g->err = complete_flag(g, x);
         if (g->err != ERR_OK)
             return false;
         size_t known = c->n_faults;
@@ -283,8 +289,8 @@ static void undo_key(void *context, struct span key, bool deleted)
      * the undo fits in one transaction, another client's write to the key before the commit then
      * makes the undo fail. */
     struct change *x = add_change(g, key, was, now != NULL);
-    x->has_version = !g->c->consent->forced;
-    x->version = now ? kv_get_cumulative_version_number(now) : 0;
+    if (x && !g->c->consent->forced)
+        require_version(x, now);
 }
 
 struct step_check {

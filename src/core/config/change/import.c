@@ -2,7 +2,7 @@
  * flags. */
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/change/flag_hash.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 #include "core/config/file_value.h"
@@ -265,6 +265,7 @@ void import_convert_file_to_changes(struct change_set *c, struct arena *arena)
 
 struct removal_scan {
     struct change_set *c;
+    const struct kv *kv;
     struct arena *arena;
     size_t at; /* The next index in c->items, which is in the same key order as the scan. */
     size_t n;
@@ -282,9 +283,9 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
         r->at++;
     if (r->at < r->n && span_equal(c->items[r->at].key, kv_key(v)))
         return;
-    struct change *x = change_set_add_item(c, r->arena);
-    x->key = arena_copy(r->arena, kv_key(v));
-    x->deletes = true;
+    struct change x = { .key = arena_copy(r->arena, kv_key(v)), .deletes = true };
+    if (flag_complete_implied(c, r->kv, &x, r->arena))
+        *change_set_add_item(c, r->arena) = x;
 }
 
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -301,8 +302,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
             m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
         if (e != ERR_OK)
             return e;
-        const char *why =
-            m->flags ? flag_pin_hash(kv, c->items[i].key, arena, &c->items[i].value) : NULL;
+        const char *why = m->flags ? flag_complete(c, kv, &c->items[i], FLAG_WRITTEN, arena) : NULL;
         if (why)
             change_set_add_error(c, ERR_BAD_REQUEST, c->items[i].pointer, why);
         import_keep_type(c, kv, &c->items[i], arena);
@@ -315,6 +315,6 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     c->guards[0] =
         config_compare_no_puts(kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
-    struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
+    struct removal_scan r = { .c = c, .kv = kv, .arena = arena, .n = c->n };
     return config_join_key_ranges_by_name(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -1,7 +1,7 @@
 /* Parses the list of changes in a transaction request or a draft. */
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/change/flag_hash.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/project.h"
 #include "core/flag/flag.h"
@@ -16,6 +16,7 @@ struct change_parser {
     size_t at, *schemas; /* the index of the item, and the number of schemas so far */
     struct change *x;
     struct span environment, name;
+    enum flag_origin origin;
 };
 
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
@@ -121,20 +122,20 @@ const char *flagset_validate_shared_rules(struct span text, struct arena *arena)
 }
 
 /* The request's own value changes too, because a draft stores that. */
-static const char *pin_hash(struct change_parser *r)
+static const char *complete_flag(struct change_parser *r)
 {
-    struct jdoc *pinned;
+    struct jdoc *completed;
     struct jdoc_fault fault;
-    size_t len = r->x->value.len;
-    const char *why = flag_pin_hash(r->kv, r->x->key, r->arena, &r->x->value);
-    if (why || r->x->value.len == len)
+    const uint8_t *text = r->x->value.data;
+    const char *why = flag_complete(r->c, r->kv, r->x, r->origin, r->arena);
+    if (why || r->x->value.data == text)
         return why;
-    if (jdoc_read(r->x->value, r->arena, &pinned, &fault) != ERR_OK)
+    if (jdoc_read(r->x->value, r->arena, &completed, &fault) != ERR_OK)
         return fault.why;
     const struct jdoc *value = jdoc_get(r->item, "value");
     struct jdoc *given = &value->parent->items[value->place];
-    given->n = pinned->n;
-    given->items = pinned->items;
+    given->n = completed->n;
+    given->items = completed->items;
     for (uint32_t i = 0; i < given->n; i++)
         given->items[i].parent = given;
     return NULL;
@@ -145,7 +146,7 @@ static void read_flag(struct change_parser *r)
     const char *detail =
         change_parse_feature_flag_definition(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
     if (!detail && r->kv && !r->c->n_faults)
-        detail = pin_hash(r);
+        detail = complete_flag(r);
     if (detail)
         add_field_error(r, "value", detail);
 }
@@ -321,6 +322,17 @@ static void read_key(struct change_parser *r, const struct kind *k)
         add_field_error(r, "key", detail);
 }
 
+/* A draft stores its items, and release 0.4 could not read one that names a switch. */
+static enum flag_origin origin_of(const struct change_parser *r, struct span op,
+                                  const struct kind *k)
+{
+    if (!k || !k->flag || r->c->draft)
+        return FLAG_WRITTEN;
+    return span_is(op, "switch_on")    ? FLAG_SWITCHES_ON
+           : span_is(op, "switch_off") ? FLAG_SWITCHES_OFF
+                                       : FLAG_WRITTEN;
+}
+
 static void read_item(struct change_parser *r)
 {
     struct span op = string_field(r, "op", SPAN("set")),
@@ -332,7 +344,8 @@ static void read_item(struct change_parser *r)
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
         if (span_is(kind, kinds[i].name))
             k = &kinds[i];
-    if (!r->x->deletes && !span_is(op, "set"))
+    r->origin = origin_of(r, op, k);
+    if (!r->x->deletes && !span_is(op, "set") && r->origin == FLAG_WRITTEN)
         add_field_error(r, "op", "must be set or delete");
     if (!k) {
         add_field_error(
@@ -392,7 +405,7 @@ void change_set_parse_items(struct change_set *c, struct arena *arena)
 void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     if (!c->is_planned)
-        c->n_warnings = 0;
+        change_set_clear_warnings(c);
     parse_items(c, c->is_planned ? NULL : kv, arena);
 }
 

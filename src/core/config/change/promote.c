@@ -6,6 +6,7 @@
 #include "core/config/change/promote.h"
 #include "core/config/change/batch.h"
 #include "core/config/change/flag_hash.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
@@ -62,21 +63,27 @@ static void warn(const struct step *s, struct span rest, const char *what, const
                            SPAN_ARG(s->c->environment), why));
 }
 
+/* Returns false if the change must be dropped. A promotion lists its warnings one by one. */
+static bool keep_off(const struct step *s, struct span rest, struct change *x)
+{
+    struct change_set notes = { .n = 0 };
+    bool writes = flag_complete_implied(&notes, s->kv, x, s->scratch);
+    if (notes.flags.stay_off.n)
+        warn(s, rest, "stays switched off",
+             x->deletes ? "; only confman flag delete removes it"
+                        : "; only confman flag enable switches it on");
+    return writes;
+}
+
 /* Adapts a copied flag to the target's flag `now`. Returns false if nothing needs to be written. */
 static bool adapt_flag(const struct step *s, struct span rest, struct span now, struct change *x)
 {
     struct span same_buckets = flag_name_hash(x->value, s->scratch), pinned = x->value;
     if (flag_pin_hash(s->kv, x->key, s->scratch, &pinned) || pinned.len != x->value.len)
         x->value = same_buckets;
-    bool on = !flagset_is_flag_switched_off(x->value, s->scratch) ||
-              flagset_is_killed_but_on(x->value, s->scratch);
-    struct span off = flagset_keep_kill_switch(now, x->value, s->scratch);
-    if (on && off.len) {
-        x->value = s->c->only_lists ? x->value : off;
-        warn(s, rest, "stays switched off", "; only confman flag enable switches it on");
-    } else if (on && flagset_is_flag_switched_off(now, s->scratch)) {
-        warn(s, rest, "is off", ", and promoting it switches it on");
-    }
+    struct change written = *x;
+    (void)keep_off(s, rest, &written);
+    x->value = s->c->only_lists ? x->value : written.value;
     return !flag_definitions_equal(x->value, now, s->scratch);
 }
 
@@ -140,10 +147,8 @@ static bool prunes(const struct step *s, struct span rest, const struct kv_versi
         return false;
     }
     if (s->name->kind == KEYS_FLAG &&
-        flagset_keep_kill_switch(kv_value(now), kv_value(now), s->scratch).len) {
-        warn(s, rest, "stays switched off", "; only confman flag delete removes it");
+        !keep_off(s, rest, &(struct change){ .key = kv_key(now), .deletes = true }))
         return false;
-    }
     const struct change_walk *w = &s->sides[TARGET];
     for (size_t i = 1; i < w->n; i++)
         if (kv_get(s->kv, ARENA_JOIN(s->scratch, w->prefixes[i], rest), 0))

@@ -2,6 +2,7 @@
  * This file also has the merged scan of two states that rollbacks, diffs and imports use. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
 #include "core/project/plan.h"
@@ -127,13 +128,13 @@ static void undo(struct rollback_context *u, struct span key, const struct kv_ve
 {
     if (!rollback_must_write(u->c, u->kv, was, is, u->arena))
         return;
-    struct change *x = change_set_add_item(u->c, u->arena);
-    x->key = arena_copy(u->arena, key);
-    x->deletes = was == NULL;
+    struct change x = { .key = arena_copy(u->arena, key), .deletes = was == NULL };
     if (was) { /* no copy needed: the transaction is built before any compaction can run */
-        x->value = kv_value(was);
-        x->type = was->type;
+        x.value = kv_value(was);
+        x.type = was->type;
     }
+    if (flag_complete_implied(u->c, u->kv, &x, u->arena))
+        *change_set_add_item(u->c, u->arena) = x;
 }
 
 static void undo_each(void *context, struct span rest, const struct kv_version *was,

@@ -1,0 +1,172 @@
+/* Completes the planned write of a flag from the flag that is in effect. */
+#include "core/config/change/flag_write.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/config/change/flag_hash.h"
+#include "core/config/config_int.h"
+#include "core/flagset/flagset.h"
+#include "core/flagset/segment.h"
+#include "core/flagset/switch.h"
+#include "core/rollout/rollout.h"
+
+enum { VARIANT_SHOWN_MAX = 60 };
+
+/* ---- notes ---- */
+
+static void note(struct flag_list *list, struct span entry)
+{
+    size_t len = strlen(list->text);
+    list->n++;
+    if (len + 2 + entry.len >= sizeof(list->text)) {
+        list->unnamed++;
+        return;
+    }
+    if (len) {
+        memcpy(list->text + len, ", ", 2);
+        len += 2;
+    }
+    memcpy(list->text + len, entry.data, entry.len);
+    list->text[len + entry.len] = 0;
+}
+
+static struct span name_of(struct span key)
+{
+    struct span environment, name = key;
+    (void)flagset_key_split(key, &environment, &name);
+    return name;
+}
+
+static const char *list_text(const struct flag_list *list, struct arena *arena)
+{
+    return list->unnamed ? arena_format(arena, "%s and %zu more", list->text, list->unnamed)
+                         : list->text;
+}
+
+const char *flag_notes_text(const struct change_set *c, struct arena *arena)
+{
+    const struct flag_list *off = &c->flags.stay_off, *chosen = &c->flags.off_variants;
+    const char *text = NULL;
+    if (off->n)
+        text = arena_format(arena, "%s %s %s switched off; confman flag enable switches %s on",
+                            off->n > 1 ? "flags" : "flag", list_text(off, arena),
+                            off->n > 1 ? "stay" : "stays", off->n > 1 ? "one" : "it");
+    if (chosen->n)
+        text = arena_format(arena,
+                            "%s%sthe off variant %s; to choose another, use confman flag set "
+                            "--off-variant or metadata." FLAG_OFF_VARIANT,
+                            text ? text : "", text ? "; " : "", list_text(chosen, arena));
+    return text;
+}
+
+static void note_off_variant(struct change_set *c, struct span key, struct span now,
+                             struct span given, struct span stored, struct arena *arena)
+{
+    struct span off = flagset_off_variant(stored, arena), was = flagset_off_variant(now, arena);
+    if (off.data && !flagset_off_variant(given, arena).data && !(was.data && span_equal(was, off)))
+        note(&c->flags.off_variants,
+             arena_format_span(arena, "of %.*s is \"%.*s\"", SPAN_ARG(name_of(key)),
+                               SPAN_ARG(utf8_truncate(off, VARIANT_SHOWN_MAX))));
+}
+
+/* ---- puts ---- */
+
+/* A write that leaves a flag off ends its rollout, which only a writer who asks for "off" means. */
+static bool must_wait_for_rollout(const struct change_set *c, struct span key)
+{
+    const struct config_write_options *meant = c->consent;
+    return c->world && c->world->rollouts && meant && !c->draft && !meant->now &&
+           !meant->as_draft && !meant->rollout &&
+           rollout_find_active_by_changed_key(
+               rollout_get_rollouts_still_in_effect(c->world->rollouts), key);
+}
+
+static struct span completed(struct change_set *c, struct span now, const struct change *x,
+                             enum flag_origin origin, struct arena *arena)
+{
+    struct span next = x->value;
+    if (origin == FLAG_SWITCHES_ON)
+        return flagset_is_flag_switched_off(next, arena) ? flagset_clear_switch(next, arena) : next;
+    if (origin == FLAG_SWITCHES_OFF)
+        return flagset_switch_of(next, arena) == FLAG_SWITCHED_OFF
+                   ? next
+                   : flagset_set_switch(next, true, arena);
+    bool was_off = flagset_switch_of(now, arena) != FLAG_IS_ON;
+    if (origin == FLAG_WRITTEN) {
+        next = flagset_complete(now, next, arena);
+        if (next.data != x->value.data)
+            note_off_variant(c, x->key, now, x->value, next, arena);
+    } else if (was_off) {
+        next = flagset_keep_off(now, flagset_keep_off_variant(now, next, arena), true, arena);
+    }
+    if (was_off && flagset_is_flag_switched_off(next, arena))
+        note(&c->flags.stay_off, name_of(x->key));
+    return next;
+}
+
+const char *flag_complete(struct change_set *c, const struct kv *kv, struct change *x,
+                          enum flag_origin origin, struct arena *arena)
+{
+    struct arena scratch; /* Parsing takes many times the size of a definition. */
+    char why[FLAG_WHY_MAX];
+    const char *refusal = NULL;
+    if (segment_is_key(x->key))
+        return NULL;
+    arena_open(&scratch, arena->alloc);
+    const struct kv_version *now = flag_find_effective(kv, x->key, &scratch);
+    struct span next = completed(c, now ? kv_value(now) : SPAN_NONE, x, origin, &scratch);
+    bool changed = next.data != x->value.data;
+    if (changed && origin == FLAG_WRITTEN && must_wait_for_rollout(c, x->key) &&
+        flagset_is_flag_switched_off(next, &scratch) &&
+        !flagset_is_flag_switched_off(x->value, &scratch))
+        next = x->value; /* Validation refuses this, as it does any write during a rollout. */
+    enum err e = changed && origin != FLAG_COPIED
+                     ? flag_validate(name_of(x->key), next, &scratch, why)
+                     : ERR_OK;
+    if (e != ERR_OK)
+        refusal = e == ERR_BODY_TOO_LARGE ? err_native_text(e) : arena_text(arena, span_text(why));
+    else if (origin != FLAG_COPIED && (refusal = flag_pin_hash(kv, x->key, &scratch, &next)))
+        refusal = arena_text(arena, span_text(refusal));
+    if (next.data != x->value.data)
+        x->value = arena_copy(arena, next);
+    arena_close(&scratch);
+    return refusal;
+}
+
+/* ---- deletions ---- */
+
+bool flag_hides_one_that_is_on(const struct kv *kv, const struct kv_txn *txn, struct span key,
+                               struct arena *arena)
+{
+    const struct kv_version *own = kv_get(kv, key, 0);
+    struct span chain[ENVIRONMENT_LEVELS_MAX], environment, name;
+    struct typed_value inherited;
+    bool written;
+    if (!own || !flagset_key_split(key, &environment, &name))
+        return false;
+    size_t n = environment_ancestry_after_txn(kv, txn, environment, 0, arena, chain);
+    for (size_t i = 1; i < n; i++)
+        if (config_lookup_after_txn(kv, txn, NULL, flagset_key(arena, chain[i], name), 0, &written,
+                                    &inherited))
+            return flagset_switch_of(kv_value(own), arena) != FLAG_IS_ON &&
+                   flagset_switch_of(inherited.value, arena) == FLAG_IS_ON;
+    return false;
+}
+
+bool flag_complete_implied(struct change_set *c, const struct kv *kv, struct change *x,
+                           struct arena *arena)
+{
+    struct arena scratch;
+    if (!span_starts(x->key, keys_prefix(KEYS_FLAG)))
+        return true;
+    if (!x->deletes)
+        return !flag_complete(c, kv, x, FLAG_COPIED, arena);
+    /* Without the flag, applications use the default in their code, which may be on. */
+    const struct kv_version *own = kv_get(kv, x->key, 0);
+    arena_open(&scratch, arena->alloc);
+    bool stays = own && (flagset_switch_of(kv_value(own), &scratch) == FLAG_SWITCHED_OFF ||
+                         flag_hides_one_that_is_on(kv, NULL, x->key, &scratch));
+    arena_close(&scratch);
+    if (stays)
+        note(&c->flags.stay_off, name_of(x->key));
+    return !stays;
+}

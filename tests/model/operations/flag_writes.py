@@ -1,0 +1,139 @@
+"""The ways to write a whole definition. None of them clears a flag's switch."""
+import json
+import shutil
+from typing import Any
+
+from lib.http_client import b64
+from model.operations.configs import as_draft
+from model.rules import change, completed, differing
+from model.state import Flag, Skip, State, is_flag
+from model.step import Step
+from model.world import Caller, Reply, Violation, store_key
+
+
+class Definition(Step):
+    name: str
+    env: str
+    percentage: int
+    enabled: bool | None = None     # None leaves the field out.
+    draft: str | None = None
+
+    @staticmethod
+    def is_urgent(m: State) -> bool:
+        return any(is_flag(name) and flag.is_off() for (_, name), flag in m.values.items())
+
+    @staticmethod
+    def fields(d: Any, drafts: bool = True) -> dict[str, Any]:
+        return dict(name=d.flag(), env=d.env(), percentage=d.choice((0, 100)),
+                    enabled=d.choice((None, None, True, True, False)),
+                    draft=d.draft(0.3) if drafts else None)
+
+    def definition(self) -> dict[str, Any]:
+        said = {} if self.enabled is None else dict(enabled=self.enabled)
+        return dict(said, percentage=self.percentage)
+
+    def writes(self) -> dict:
+        return {(self.env, self.name): Flag(self.percentage, declared_off=self.enabled is False)}
+
+    def model(self, m: State) -> None:
+        says_on = self.enabled is True
+        if self.api == "etcd":
+            change(m, self.who, self.writes(), raw=True, says_on=says_on)
+        else:
+            change(m, self.who, differing(m, self.who, self.writes(), says_on=says_on), self.draft,
+                   says_on=says_on)
+
+    def accepted(self, world: Any, reply: Reply) -> None:
+        was = world.m.effective(self.env, self.name)
+        stays_off = was and was.is_off() and (was.off or not self.enabled)
+        if stays_off and self.api != "etcd" and "stays switched off" not in reply.text:
+            raise Violation("the write did not say that the flag stays off", reply.text)
+
+
+class Define(Definition):
+    weight = 2
+
+    @staticmethod
+    def pick(d: Any, api: str) -> dict[str, Any]:
+        return Definition.fields(d, api == "cli")
+
+    def rest(self, c: Caller) -> Reply:
+        return c.rest("PUT", "flags/" + self.name, self.definition(), environment=self.env)
+
+    def cli(self, c: Caller) -> Reply:
+        return c.cli("flag", "set", self.name, json.dumps(self.definition()), environment=self.env,
+                     draft=bool(self.draft))
+
+    def etcd(self, c: Caller) -> Reply:
+        return c.etcd("put", key=b64(store_key(self.env, self.name)),
+                      value=b64(json.dumps(self.definition())))
+
+
+class ImportFlag(Definition):
+    previews = True
+
+    @staticmethod
+    def pick(d: Any, api: str) -> dict[str, Any]:
+        return Definition.fields(d)
+
+    def file(self) -> dict[str, Any]:
+        return dict(flags={self.name: self.definition()})
+
+    def rest(self, c: Caller) -> Reply:
+        return c.rest("POST", "import", self.file(), format="flags", environment=self.env,
+                      **as_draft(self))
+
+    def cli(self, c: Caller) -> Reply:
+        return c.cli("flag", "import", c.file("flags.json", json.dumps(self.file())),
+                     environment=self.env, draft=bool(self.draft))
+
+
+class ApplyFlag(Definition):
+    """Applies a directory that has one flag."""
+
+    @staticmethod
+    def pick(d: Any, api: str) -> dict[str, Any]:
+        return Definition.fields(d, drafts=False)
+
+    def model(self, m: State) -> None:
+        m.doubt(m.has_aborted or len(m.history.get((self.env, self.name), ())) > 1,
+                "it may repeat what somebody has undone")
+        super().model(m)
+
+    def cli(self, c: Caller) -> Reply:
+        folder = f"git-{self.env}-{self.name}"
+        shutil.rmtree(c.world.folder / folder, ignore_errors=True)
+        c.file(folder + "/confman.yaml", json.dumps(dict(owns=dict(
+            flags=[f"{self.env}/{self.name}"]))))
+        c.file(folder + "/flags.json", json.dumps(dict(
+            environment=self.env, flags={self.name: self.definition()})))
+        return c.cli("apply", folder)
+
+
+class RollOutFlag(Definition):
+    """Rolls a definition out to the end, in one step."""
+
+    @staticmethod
+    def pick(d: Any, api: str) -> dict[str, Any]:
+        env, name = d.stored(is_flag)
+        return dict(Definition.fields(d, drafts=False), env=env, name=name)
+
+    def model(self, m: State) -> None:
+        old = m.values.get((self.env, self.name))
+        if m.rollout or not old or self.enabled is False or m.quotas or (
+                completed(m, self.writes(), self.enabled is True)[self.env, self.name] == old):
+            raise Skip
+        super().model(m)
+
+    def rest(self, c: Caller) -> Reply:
+        changes = [dict(kind="flag", key=self.name, value=self.definition())]
+        return c.rest("POST", "rollouts", dict(changes=changes, bake_s=3600), environment=self.env)
+
+    def accepted(self, world: Any, reply: Reply) -> None:
+        super().accepted(world, reply)
+        path = f"rollouts/{reply.json['id']}"
+
+        def has_ended() -> bool:
+            world.root.ask("POST", path + ":next", {})
+            return world.root.get(path)["state"] == "done"
+        world.until("the end of the flag's rollout", has_ended)
