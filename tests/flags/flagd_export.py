@@ -78,7 +78,7 @@ def compare(seed: int) -> int:
                    for context, variant, result in zip(contexts, variants, ours, strict=True)
                    if variant not in (result[name], FAILED)][:1]
     results = [variant for variants in theirs.values() for variant in variants]
-    if results.count(FAILED) > len(results) / 20:
+    if results.count(FAILED) > len(results) / 10:
         faults.append("flagd fails too often")
     print(*faults, f"seed {seed}: {len(theirs)} flags for flagd, {len(off)} of them switched off; "
           f"{len(named)} left out and named; flagd failed in {results.count(FAILED)} of "

@@ -352,7 +352,7 @@ bool directory_is_derived(const struct directory_command *r, const struct object
 bool directory_is_project_data(const struct directory_command *r, const struct object_kind *kind,
                                struct span name);
 /* Returns a stored flag without what the server adds and keeps: its hash, off variant and switch.
- * With those, it would never equal its file. Warns if the flag stays off although its file is on. */
+ * With those, it would never equal its file. Warns if the flag stays off in spite of its file. */
 const struct jdoc *directory_flag_as_in_file(struct directory_command *r, struct span name,
                                              const struct jdoc *stored);
 /* Refuses files that define derived objects, or members without a project. */

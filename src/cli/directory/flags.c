@@ -300,9 +300,9 @@ const struct jdoc *directory_flag_as_in_file(struct directory_command *r, struct
     struct span now = jdoc_serialize(stored, arena), next = flagset_complete(now, x->value, arena);
     const struct jdoc *written = directory_parse_json(next, arena);
     bool same = written && !jdoc_compare(written, stored, &steps, UINT64_MAX);
-    bool stays_off = flagset_switch_of(next, arena) != FLAG_IS_ON &&
-                     flagset_switch_of(now, arena) != FLAG_IS_ON &&
-                     flagset_switch_of(x->value, arena) == FLAG_IS_ON;
+    enum flag_switch was = flagset_switch_of(now, arena);
+    bool stays_off =
+        flagset_switch_of(next, arena) != FLAG_IS_ON && was > flagset_switch_of(x->value, arena);
     if (stays_off)
         warn_once(r,
                   arena_format(arena, "%s stays switched off; confman flag enable switches it on",

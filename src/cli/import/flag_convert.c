@@ -148,8 +148,8 @@ void convert_switch(json_t *definition, json_t *off_variant, bool on)
         return;
     json_object_set(definition, "defaultVariant", off_variant);
     json_object_set_new(definition, "metadata", json_pack("{s:O}", FLAG_OFF_VARIANT, off_variant));
-    if (!on)
-        json_object_set_new(definition, "kill", json_true());
+    if (!on) /* Unlike "kill", the state of a later import undoes this. */
+        json_object_set_new(definition, "enabled", json_false());
 }
 
 void convert_done(struct convert *c, json_t *definition)
@@ -405,7 +405,7 @@ static void leave_out_invalid(struct convert *c)
         struct arena arena;
         struct buf text;
         json_t *on = json_copy(flag);
-        json_object_del(on, "kill");
+        json_object_del(on, "enabled");
         json_object_del(on, "state");
         arena_open(&arena, &cli_heap);
         buf_open(&text, &cli_heap);

@@ -11,6 +11,7 @@
 #include "base/arena.h"
 #include "base/span.h"
 
+/* In the order of strength. */
 enum flag_switch { FLAG_IS_ON, FLAG_DECLARED_OFF, FLAG_SWITCHED_OFF };
 
 /* A flag that says "kill", but serves a default variant that means "on", counts as on. So does an

@@ -15,6 +15,7 @@
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/dns/dns.h"
+#include "node/doctor/off_variants.h"
 #include "node/doctor/facts.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
@@ -543,7 +544,7 @@ static void respond(struct survey *s)
     c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
-    c->switches = doctor_find_weak_switches(n->machine.kv, may_read_key, s, &n->turn);
+    c->off_variants = doctor_check_off_variants(n->machine.kv, may_read_key, s, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
     add_page_keys(s, n);

@@ -21,12 +21,16 @@ static void note(struct finding *f, struct span environment, struct span name)
                    SPAN_ARG(environment));
 }
 
-static const char *take(struct finding *f, struct arena *arena)
+/* Puts a finding in front of the list `next`, unless it would name no flag. */
+static struct doctor_finding *report(struct finding *f, struct doctor_finding what,
+                                     struct doctor_finding *next, struct arena *arena)
 {
     if (f->n > NAMED_MAX)
         buf_format(&f->names, " and %zu more", f->n - NAMED_MAX);
-    const char *text = arena_take_text(arena, &f->names);
-    return f->n ? text : NULL;
+    what.check = DOCTOR_FLAGS;
+    what.title = arena_format(arena, "%s%s", what.title, arena_take_text(arena, &f->names));
+    what.next = next;
+    return f->n ? memcpy(ARENA_NEW(arena, struct doctor_finding), &what, sizeof(what)) : next;
 }
 
 static bool mentions(struct span text, const char *word)
@@ -42,7 +46,7 @@ static bool is_plainly_fine(struct span text)
             mentions(text, "\"off\":false") || mentions(text, "\"off\": false"));
 }
 
-struct doctor_switches doctor_find_weak_switches(const struct kv *kv,
+struct doctor_finding *doctor_check_off_variants(const struct kv *kv,
                                                  bool (*may_read)(void *context, struct span key),
                                                  void *context, struct arena *arena)
 {
@@ -69,5 +73,24 @@ struct doctor_switches doctor_find_weak_switches(const struct kv *kv,
         complete = parsed < PARSED_BYTES_MAX || i + 1 == all.n;
     }
     arena_close(&scratch);
-    return (struct doctor_switches){ take(&lacking, arena), take(&on, arena), !complete };
+    const struct doctor_finding no_variant = {
+        .severity = DOCTOR_ADVICE,
+        .title = "Flags have no off variant: ",
+        .action = "While such a flag is off, applications use the default in their code. Name one "
+                  "with confman flag set --off-variant"
+    };
+    const struct doctor_finding still_on = {
+        .severity = DOCTOR_WARNING,
+        .title = "Flags say that they are off, but serve on: ",
+        .action = "Run confman flag disable or confman flag enable for each"
+    };
+    const struct doctor_finding unchecked = {
+        .severity = DOCTOR_ADVICE,
+        .title = "There are too many flags to check all their off variants",
+        .action = "confman flag disable warns of a flag that has none"
+    };
+    struct finding rest = { .n = !complete };
+    buf_open(&rest.names, arena->alloc);
+    struct doctor_finding *list = report(&rest, unchecked, NULL, arena);
+    return report(&on, still_on, report(&lacking, no_variant, list, arena), arena);
 }

@@ -922,21 +922,6 @@ static void check_guards(struct doctor_report *r)
                        "with a slash, such as app/";
 }
 
-static void check_switches(struct doctor_report *r)
-{
-    const struct doctor_switches *s = &r->cluster->switches;
-    if (s->incomplete)
-        add_gap(r, 1u << DOCTOR_FLAGS, NULL, "there are too many to check all off variants");
-    if (s->still_on)
-        add(r, DOCTOR_FLAGS, DOCTOR_WARNING, NULL, "Flags say off, but serve on: %s", s->still_on)
-            ->action = "Run confman flag disable or confman flag enable for each";
-    if (s->without_off_variant)
-        add(r, DOCTOR_FLAGS, DOCTOR_ADVICE, NULL, "Flags have no off variant: %s",
-            s->without_off_variant)
-            ->action = "While such a flag is off, applications use the default in their code. "
-                       "Name one with confman flag set --off-variant";
-}
-
 static void check_recovery(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
@@ -1003,6 +988,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_environments(out);
     }
     check_guards(out);
-    check_switches(out);
+    for (const struct doctor_finding *f = c->off_variants; f; f = f->next)
+        add(out, f->check, f->severity, NULL, "%s", f->title)->action = f->action;
     doctor_group_findings(out);
 }
