@@ -147,7 +147,7 @@ def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):
     assert (done.returncode, done.stderr) == (0, "")
     history = [x["definition"] for x in http(leader, "GET", "flags/busy?history=true")["items"]]
     at, = (i for i, definition in enumerate(history) if "kill" in definition)
-    assert history[at] == {**history[at + 1], "kill": True}
+    assert history[at] == {**history[at + 1], "kill": True, "enabled": False}
 
 
 def test_a_transaction_switches_a_flag(cluster):
@@ -161,7 +161,8 @@ def test_a_transaction_switches_a_flag(cluster):
     for bad in {"value": {}}, {"kind": "config"}, {"other": 1}, {"key": ""}:
         switch("disable", 400, **bad)
     assert [switch("disable")["changed"] for _ in range(2)] == [1, 0]
-    assert http(leader, "GET", "flags/t")["definition"] == {"percentage": 5, "state": "DISABLED"}
+    assert http(leader, "GET", "flags/t")["definition"] == dict(percentage=5, state="DISABLED",
+                                                                kill=True, enabled=False)
 
 
 def test_disabling_a_flag_that_becomes_inherited(cluster):
@@ -187,7 +188,7 @@ def test_disabling_a_flag_that_becomes_inherited(cluster):
                    "flag", "disable", "i", "-e", "child")
         proxy.shutdown()
     assert (done.returncode, done.stderr) == (0, "")
-    assert http(leader, "GET", own)["definition"] == {"percentage": 100, "kill": True}
+    assert http(leader, "GET", own)["definition"] == dict(percentage=100, kill=True, enabled=False)
 
 
 def test_export_without_a_quorum_exits_like_other_reads():

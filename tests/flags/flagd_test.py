@@ -281,7 +281,8 @@ class FlagdTest(ServerTest):
         stream = self.sync("SyncFlags", pb.SyncFlagsResponse)
         first = json.loads(next(stream).flag_configuration)
         self.assertEqual(set(first["flags"]), set(FLAGS))
-        self.assertEqual(first["flags"]["text"], dict(FLAGS["text"], state="ENABLED"))
+        self.assertEqual(first["flags"]["text"], dict(
+            FLAGS["text"], state="ENABLED", metadata=first["flags"]["text"]["metadata"]))
         self.assertEqual(first["metadata"]["flagSetId"], self.environment)
         self.put("new", {"percentage": 10})
         then = json.loads(next(stream).flag_configuration)

@@ -136,7 +136,7 @@ class ShortNames(CliTest):
     def test_configs_and_flags(self):
         for line in ("config set workers 8 --type number", "config set shop/workers 9",
                      "rollback v1 workers", "flag set new '{\"percentage\": 100}'",
-                     "flag disable shop.new", "flag rollback v1 new"):
+                     "flag set shop.new --percentage 5", "flag rollback v1 new"):
             self.type("developer", line + " -e dev")
         self.type("developer", "import - --format json -e dev", stdin='{"zone": "a"}')
         self.assertEqual(self.root.get("config/shop/workers?environment=dev")["value"], 8)

@@ -241,7 +241,8 @@ class LaggingRegion(unittest.TestCase):
         self.assertIn("has not received the home region's", plan.result())
         self.assertNotIn("x-confman-replication", preview.result().headers)
         for path in "f?environment=prod", "new":
-            self.assertEqual(eu.get("flags/" + path)["definition"], dict(percentage=5, kill=True))
+            self.assertEqual(eu.get("flags/" + path)["definition"],
+                             dict(percentage=5, kill=True, enabled=False))
         self.assertEqual(eu.get("config/n")["value"], 6)
         self.assertTrue(eu.get("service-accounts/ci")["disabled"])
 

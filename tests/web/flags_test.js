@@ -26,7 +26,13 @@ module.exports = {
   async a_flag_that_is_stored_as_off_names_its_rollout() {
     await api("PUT", "flags/rolling", { ...ON_OFF, state: "DISABLED" });
     const { id } = await api("POST", "rollouts", {
-      changes: [{ kind: "flag", key: "rolling", value: { ...ON_OFF, defaultVariant: "on" } }],
+      changes: [
+        {
+          kind: "flag",
+          key: "rolling",
+          value: { ...ON_OFF, state: "ENABLED", defaultVariant: "on" },
+        },
+      ],
       waves: [{ percent: 50 }],
       gates: [{ person: 1 }],
     });

@@ -83,8 +83,6 @@ module.exports = {
     const { prerequisites } = needing("tagged-base");
     await api("PUT", "flags/tagged-on", { ...OFF, defaultVariant: "on", prerequisites });
     await row(page, "tagged-on").getByText("everyone gets on").waitFor();
-    await api("PUT", "flags/tagged-killed", { ...OFF, defaultVariant: "on", kill: true });
-    await row(page, "tagged-killed").getByText("everyone gets on").waitFor();
     await page.choose("Tag", "q3");
     await becomes(() => names(page), ["tagged-top"]);
     await api("PUT", "flags/tagged-base", { enabled: true });

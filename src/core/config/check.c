@@ -263,7 +263,7 @@ static const char *rollout_advice(const struct validator *c, const struct impact
                    ? "a guard requires a rollout, which cannot create a flag: first write an "
                      "unchanged copy if it is inherited, or else a disabled flag, then roll out"
                    : "a guard requires a rollout, which cannot create a flag: create it with "
-                     "\"state\": \"DISABLED\", then roll out the change";
+                     "\"state\": \"DISABLED\", then roll out one with \"state\": \"ENABLED\"";
     if (puts_flag || span_starts(v->cause, keys_prefix(KEYS_CONFIG)))
         return "a guard requires a rollout: use confman rollout start";
     return "a guard requires a rollout, and this kind of change cannot be rolled out: "

@@ -61,7 +61,7 @@ def flags_follow_changes(app):
     await_result(app, driver, "followed", value=True, source="local")
     put_flag(app, "followed", enabled=True, state="DISABLED")
     await_result(app, driver, "followed", value=None, reason="DISABLED", error=None)
-    for environment in app.language, app.parent:
+    for environment in app.parent, app.language:
         app.call("DELETE", "/v1/flags/followed?environment=" + environment)
     await_result(app, driver, "followed", error="FLAG_NOT_FOUND")
     app.await_deliveries("running")     # Only the subscription of the configs is listed.
