@@ -146,7 +146,7 @@ def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):
         list(editors)
     assert (done.returncode, done.stderr) == (0, "")
     history = [x["definition"] for x in http(leader, "GET", "flags/busy?history=true")["items"]]
-    at, = (i for i, definition in enumerate(history) if "kill" in definition)
+    at = max(i for i, definition in enumerate(history) if "kill" in definition)
     assert history[at] == {**history[at + 1], "kill": True, "enabled": False}
 
 

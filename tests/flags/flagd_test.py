@@ -282,7 +282,7 @@ class FlagdTest(ServerTest):
         first = json.loads(next(stream).flag_configuration)
         self.assertEqual(set(first["flags"]), set(FLAGS))
         self.assertEqual(first["flags"]["text"], dict(
-            FLAGS["text"], state="ENABLED", metadata=first["flags"]["text"]["metadata"]))
+            FLAGS["text"], state="ENABLED", metadata=dict(offVariant="a")))
         self.assertEqual(first["metadata"]["flagSetId"], self.environment)
         self.put("new", {"percentage": 10})
         then = json.loads(next(stream).flag_configuration)
