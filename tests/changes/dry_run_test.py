@@ -308,7 +308,7 @@ class PreviewTest(ServerTest):
             self.assertTrue(listed["filtered"])
             self.assertEqual([flag["name"] for flag in listed["flags"]], ["a1"])
             for method, path, body in (
-                    ("POST", "flags/a:explain?", {"definition": {"enabled": True}}),
+                    ("POST", "flags/b:explain?", {"definition": {"enabled": True}}),
                     ("GET", "flags/b?history=true&", None)):
                 answer = node.rest.ask(method, path + "environment=prod", body, token=reader)
                 self.assertEqual(answer.status, 403)

@@ -154,7 +154,8 @@ class OneProject(DirectoryTest):
             self.put(key, 1)
         self.cli("export")
         self.assertEqual(self.files(), {
-            "confman": dict(project="bar", owns=dict(configs=["*"], flags=["*"], schemas=["*"])),
+            "confman": dict(project="bar", owns=dict(configs=["*"], flags=["*"], segments=["*"],
+                                                     schemas=["*"])),
             "configs/dev": dict(environment="dev", configs={"bar/a": 1, "bar/old": 1})})
         self.write("configs/dev", environment="dev", configs={"bar/a": "1"},
                    flags={"bar.new": dict(percentage=10)})

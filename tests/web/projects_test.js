@@ -127,6 +127,7 @@ module.exports = {
     await page.hit("Create");
     await page.hit("Rule");
     await page.choose("Operator", "in segment");
+    await page.choose("Segment", "checkout.staff");
     await page.enter("email", "ann@example.com");
     await page.see("Result: on, by step 1");
     await page.publish();
