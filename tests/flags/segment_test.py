@@ -139,6 +139,11 @@ class NeedsTest(Case):
         self.assertEqual(self.gets("cart", "staging", "ann"), [True])
         self.cli("flag delete base -e staging --force")
         self.cli("flag disable cart -e staging")
+        self.start("dev")
+        self.cli("segment delete testers -e dev --force")
+        report = self.node.cli.run("doctor", "--user", "root:pw").stdout
+        self.assertIn(f"{self.name}.cart in dev (segment {self.name}.testers)", report)
+        self.assertIn(f"{self.name}.cart in staging (flag {self.name}.base)", report)
 
     def test_an_environment_keeps_the_parent_that_has_its_segment(self) -> None:
         self.root.put("environments/base", {})

@@ -17,6 +17,7 @@
 #include "node/dns/dns.h"
 #include "node/doctor/off_variants.h"
 #include "node/doctor/facts.h"
+#include "node/doctor/flag_needs.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
 #include "node/secrets/check.h"
@@ -545,6 +546,8 @@ static void respond(struct survey *s)
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
     c->off_variants = doctor_check_off_variants(n->machine.kv, may_read_key, s, &n->turn);
+    c->off_variants =
+        doctor_check_flag_needs(n->machine.kv, may_read_key, s, c->off_variants, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
     add_page_keys(s, n);
