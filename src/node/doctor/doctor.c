@@ -545,9 +545,9 @@ static void respond(struct survey *s)
     c->forced = n->params.force_new_cluster;
     c->alarms = &n->machine.alarms;
     add_sinks_and_guards(s, n, &n->turn);
-    c->off_variants = doctor_check_off_variants(n->machine.kv, may_read_key, s, &n->turn);
-    c->off_variants =
-        doctor_check_flag_needs(n->machine.kv, may_read_key, s, c->off_variants, &n->turn);
+    struct doctor_finding *flags =
+        doctor_check_off_variants(n->machine.kv, may_read_key, s, &n->turn);
+    c->flags = doctor_check_flag_needs(n->machine.kv, may_read_key, s, flags, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
     add_page_keys(s, n);

@@ -104,8 +104,8 @@ struct doctor_finding *doctor_check_flag_needs(const struct kv *kv,
     };
     const struct doctor_finding lacking = {
         .severity = DOCTOR_WARNING,
-        .title = arena_format(arena, "Flags lack what they need: %s",
-                              arena_take_text(arena, &s.names)),
+        .title =
+            arena_format(arena, "Flags lack what they need: %s", arena_take_text(arena, &s.names)),
         .action = "Without its segment a flag fails, and without its prerequisite it serves its "
                   "default variant. Create or promote what is missing, or change the flag"
     };

@@ -988,7 +988,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_environments(out);
     }
     check_guards(out);
-    for (const struct doctor_finding *f = c->off_variants; f; f = f->next)
+    for (const struct doctor_finding *f = c->flags; f; f = f->next)
         add(out, f->check, f->severity, NULL, "%s", f->title)->action = f->action;
     doctor_group_findings(out);
 }

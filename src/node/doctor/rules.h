@@ -142,7 +142,7 @@ struct doctor_cluster {
     const struct span *open_guards;
     size_t n_open_guards;
     const char *idle_rule; /* a guard or schema that covers nothing, or NULL */
-    const struct doctor_finding *off_variants; /* see off_variants.h */
+    const struct doctor_finding *flags; /* see flag_needs.h and off_variants.h */
     const struct doctor_region *regions;
     const struct doctor_rotation *rotations; /* those with a problem that the caller may read */
     /* An ended Vault lease whose database account cannot be dropped; `id` is NULL if none. */
