@@ -135,10 +135,11 @@ module.exports = {
     await page.menu("Copy to", "prod…");
     await page.see("Segment checkout.staff");
     await page.confirm("Propose");
-    await page.hit(/^Open draft \d/, "link");
-    await page.see("email ends with @example.com");
+    const proposed = await page.getByText(/Draft \d+ is proposed/).textContent();
 
-    const approver = await openShop("approver", new URL(page.url()).hash);
+    const approver = await openShop("approver");
+    await approver.visit(`#/drafts?id=${proposed.match(/\d+/)[0]}`);
+    await approver.see("email ends with @example.com");
     for (const verb of ["Approve", "Publish"]) await approver.hit(verb);
     await approver.see("Published by approver");
     const variant = async (email) => {
