@@ -137,11 +137,11 @@ module.exports = {
     await page.confirm("Propose");
     const proposed = await page.getByText(/Draft \d+ is proposed/).textContent();
 
-    const approver = await openShop("approver");
+    const approver = await openShop("reviewer");
     await approver.visit(`#/drafts?id=${proposed.match(/\d+/)[0]}`);
     await approver.see("email ends with @example.com");
     for (const verb of ["Approve", "Publish"]) await approver.hit(verb);
-    await approver.see("Published by approver");
+    await approver.see("Published by reviewer");
     const variant = async (email) => {
       const path = `${process.env.PAGE_SHOP}/v1/flags/checkout.preview:evaluate?environment=prod`;
       const options = { data: { context: { email } }, headers: { origin: process.env.PAGE_SHOP } };
