@@ -132,7 +132,10 @@ export const jsonInput = (label, rule, changed) => {
 /** @type {(row: Row, segments: string[], changed: () => any) => any} */
 const valueControl = (row, segments, changed) => {
   const [type] = OPERATORS[row.operator];
-  const set = (/** @type {any} */ value) => (Object.assign(row, { value, textOnly: false }), changed());
+  const set = (/** @type {any} */ value) => (
+    Object.assign(row, { value, textOnly: false }),
+    changed()
+  );
   if (type === "none") return h("span");
   if (type === "list") return valuesInput("Values", row.value, set);
   if (type === "segment")
@@ -141,7 +144,12 @@ const valueControl = (row, segments, changed) => {
   const box = input(String(row.value), {
     "aria-label": "Value",
     required: !/^is not/.test(row.operator),
-    ...(number && { type, step: "any", min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }),
+    ...(number && {
+      type,
+      step: "any",
+      min: Number.MIN_SAFE_INTEGER,
+      max: Number.MAX_SAFE_INTEGER,
+    }),
     ...(type === "date" && (row.value.includes("T") ? TIME : DATE)),
   });
   box.oninput = () => set(number ? Number(box.value) : box.value);

@@ -167,7 +167,7 @@ export class FlagForm {
           hint("When off"),
           select(
             "Off variant",
-            [...this.variants(), ...(offVariantOf(d) ? [] : [["", "the caller's"]])],
+            offVariantOf(d) ? this.variants() : [...this.variants(), ["", "the caller's"]],
             offVariantOf(d) || "",
             (to) => (this.set({ metadata: { ...this.d.metadata, offVariant: to } }), this.draw()),
           ),

@@ -1,6 +1,6 @@
-// Converts one row of the form, such as "age number < 18", to JSONLogic and back. The conditions are
-// those of `confman flag set --rule`; src/core/flagset/simple_rule.c explains their guards. They are
-// built here too, because a row is shown only if it gives exactly the stored condition again.
+// Converts one row of the form, such as "age number < 18", to JSONLogic and back. The conditions
+// are those of `confman flag set --rule`; src/core/flagset/simple_rule.c explains their guards.
+// They are built here too, because a row is shown only if it gives exactly the stored condition.
 import { same } from "./value.js";
 
 /**

@@ -145,7 +145,8 @@ async function create(project, store, names, environment) {
       if (exists) nameField.refuse(`${full()} exists in ${where.value} already.`);
       const variants = KINDS[kind.value],
         value = { state: "ENABLED", variants, defaultVariant: off.value, ...about };
-      if (variants[off.value] !== false) value.metadata = { ...value.metadata, offVariant: off.value };
+      if (variants[off.value] !== false)
+        value.metadata = { ...value.metadata, offVariant: off.value };
       return orStay(
         publishNow(
           [store.item(full(), where.value, { type: "json", value })],
@@ -380,7 +381,10 @@ export async function flags(view) {
           const from = { ...x, environment, type: "json", value: x.definition };
           items.push({ kind: "flag", key: x.name, environment, from, to: null });
         }
-    const last = chosen.map((x) => usage.get(x)?.last || "").sort().pop();
+    const last = chosen
+      .map((x) => usage.get(x)?.last || "")
+      .sort()
+      .pop();
     const use = last ? `, last used ${ago(last)} ago` : "";
     const what = `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
     return review({ items, verb: "Delete", what });
@@ -392,7 +396,9 @@ export async function flags(view) {
       ...[false, true].map((on) => switcher(chosen, on)),
       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
       names.length > 1 &&
-        button("Remove everywhere…", () => removeEverywhere(chosen).then((done) => done && list.select(), complain)),
+        button("Remove everywhere…", () =>
+          removeEverywhere(chosen).then((done) => done && list.select(), complain),
+        ),
     ]);
   grid.filters.after(pickers);
   list.node.classList.add("tall");

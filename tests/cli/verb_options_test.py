@@ -32,7 +32,8 @@ CASES = {
     ("flag list", "unused"): (None, "--unused 30d"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
     **{("flag set", option): ("flag set h --percentage 1", None)
-       for option in ("percentage", "users", "rule", "no-users", "no-rules")},
+       for option in ("percentage", "users", "rule", "no-users", "no-rules", "variant", "weights",
+                      "default-variant", "off-variant", "gets", "description")},
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout status", "limit"): ("rollout status", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
@@ -75,6 +76,8 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
               ("region restore-all", "reason"), ("region discard-all", "reason"),
               ("apply", "prune"), ("plan", "prune"),
+              *(("flag fix", option) for option in ("as-number", "as-version", "change-log", "now",
+                                                    "draft", "rollout")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"),
               # These two name the default.
               ("audit", "all-members"), ("audit", "brief")}

@@ -68,7 +68,8 @@ class RulesTest(ProjectTest):
                           (f"id = {rule_table.LONG}", "2^53"), ("x < number a", "not a number"),
                           ("d < 2030-02-30", "write a date"), ("x = a,b", "double quotes"),
                           ("d < 2030-01-31T12:00:00", "offset")):
-            self.assertIn(why, self.flag("set spelled -e dev --rule " + shlex.quote(rule), 1).stderr)
+            refused = self.flag("set spelled -e dev --rule " + shlex.quote(rule), 1)
+            self.assertIn(why, refused.stderr)
 
     def test_old_rules_stay_until_their_correction_is_published(self) -> None:
         def results() -> list[bool]:

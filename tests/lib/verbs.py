@@ -130,6 +130,7 @@ flag diff f --from 1
 flag export
 flag rollback v1 f
 flag import flags.json
+flag fix
 flag delete f
 segment list
 segment get s
@@ -352,6 +353,8 @@ VALUES = dict(line.split(" ", 1) for line in """
 approvals 2
 around 03:12
 as owner
+as-number a
+as-version a
 away 7
 bake 7
 below p/
@@ -362,7 +365,9 @@ client c
 commit 7
 configs p/
 definition '{{"percentage": 100}}'
+default-variant off
 domain example.test
+description d
 draft 1
 environment child
 environments child,qa
@@ -370,6 +375,7 @@ errors-max 7
 field a
 format json
 from 2
+gets on
 grace 7
 hook h
 hours 'mon-fri 08:00-15:00'
@@ -389,6 +395,7 @@ namespace n
 new-password-file flag.json
 ns n
 order descend
+off-variant off
 owner ann
 parent child
 peer 127.0.0.1:7
@@ -428,11 +435,13 @@ unhealthy 7
 until 2020-01-01T00:00:00Z
 users ann
 uses 7
+variant on=true
 verbs put
 version 1
 versions 2
 waves 1,all
 webhook https://example.test/merge
+weights on=1,off=1
 zone z
 """.strip().splitlines())
 

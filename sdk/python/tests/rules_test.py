@@ -1,5 +1,6 @@
 """Where Python differs from the rules of flags. tests/sdk compares the rest with the server."""
 import datetime
+import decimal
 import enum
 import unittest
 import uuid
@@ -28,6 +29,7 @@ class RulesTest(unittest.TestCase):
                 (["===", ["cat", A], "3"], 3.0), (["===", ["%", A, 3], -1], -7),
                 (["===", ["cat", ["%", A, 2]], "0"], -4), (["===", ["lower", A], "aÄ"], "AÄ"),
                 (["starts_with", A, "0000"], uuid.UUID(int=1)),
+                (["===", A, 0.25], decimal.Decimal("0.250")),
                 (["===", ["time", A], 999], datetime.datetime(1970, 1, 1, 1, 0, 0, 999999, zone)),
                 (["or", True, ["from-a-later-release"]], None)):
             with self.subTest(test=test, a=a):

@@ -392,8 +392,8 @@ static bool reads_no_environment(const struct options *o, enum name_kind kind)
     const json_t *all = json_object_get(o->project_record, "environments");
     return (kind == NAMES_CONFIG || kind == NAMES_FLAG) && o->verb->effect == VERB_READS &&
            !o->verb->names.spans_environments && verb_find_option(o->verb, "environment") >= 0 &&
-           !option_given(o, "environment") && !key_environment(o) && all &&
-           !contains(all, SPAN("default"));
+           !option_flag_if_declared(o, "all-environments") && !option_given(o, "environment") &&
+           !key_environment(o) && all && !contains(all, SPAN("default"));
 }
 
 static int expand(struct options *o, struct arena *arena)

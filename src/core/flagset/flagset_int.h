@@ -4,6 +4,8 @@
 #include "core/flagset/part.h"
 #include "core/usage/usage.h"
 
+struct jdoc;
+
 /* One flag of a set. */
 struct entry {
     struct span name; /* behind this struct */
@@ -104,6 +106,12 @@ struct span flagset_drop_saved_default(struct span definition, struct arena *are
 
 /* Returns the list of arguments if the rule's operation is `name`, or NULL. */
 const struct fval *flagset_arguments(const struct fval *rule, const char *name);
+/* The part of flagset_update that changes who gets which variant. */
+const char *flagset_update_targeting(struct span *definition, const struct jdoc *change,
+                                     struct span project, struct arena *arena);
+/* Replaces "percentage", "target_users" and a sole "enabled" by variants and a rule. Returns why it
+ * cannot, or NULL. */
+const char *flagset_expand_shorthands(struct span *definition, struct arena *arena);
 /* Appends the rule `text` as JSONLogic. Returns what is wrong with it, or NULL. */
 const char *flagset_parse_rule(struct span text, struct span project, struct arena *arena,
                                struct buf *out);

@@ -5,7 +5,6 @@
 #include "base/map.h"
 #include "base/text.h"
 #include "core/flagset/flagset_int.h"
-#include "core/flagset/public.h"
 
 enum { WHOLE = 10000, WORDS_MAX = 60 /* bytes of a rule or a variant's name in a description */ };
 
@@ -14,6 +13,9 @@ struct plan {
     const struct fval *variants;
     struct span on, off, fallback; /* names of variants; empty if there is none */
     bool shorthand;
+    /* In a flag without `on`: the variant that stands in for it, and the one to replace that. */
+    struct span chosen, renamed;
+    struct span first_result; /* the variant of the first step */
     struct span users, rules; /* the steps that give `on`, as JSON, each followed by a comma */
     uint32_t n_users, n_rules, n_others;
     const struct fval *rule, *rest; /* the last rule's condition; the result if no step matches */
@@ -59,6 +61,8 @@ static struct span quoted(struct span text, struct arena *arena)
 static bool means_on(const struct plan *p, struct span name)
 {
     const struct fval *value = fval_find(p->variants, name);
+    if (p->chosen.len)
+        return span_equal(name, p->chosen);
     return value && value->type <= FVAL_TRUE ? value->type == FVAL_TRUE : span_is(name, "on");
 }
 
@@ -124,6 +128,7 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
     const struct fval *in = flagset_arguments(step, "in");
     bool listed = in && in->n == 2 && in->items[1].type == FVAL_LIST &&
                   span_is(text_of(field(&in->items[0], "var")), "targetingKey");
+    p->first_result = p->first_result.len ? p->first_result : fval_span(&step[1]);
     if (!means_on(p, fval_span(&step[1]))) {
         p->n_others++;
         return;
@@ -132,8 +137,10 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
     p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
-    buf_span(listed ? users : rules, ARENA_JOIN(arena, json_of(step, arena), SPAN(","),
-                                                json_of(step + 1, arena), SPAN(",")));
+    buf_span(listed ? users : rules,
+             ARENA_JOIN(arena, json_of(step, arena), SPAN(","),
+                        p->renamed.len ? quoted(p->renamed, arena) : json_of(step + 1, arena),
+                        SPAN(",")));
 }
 
 static void read_steps(struct plan *p, struct arena *arena)
@@ -153,7 +160,8 @@ static void read_steps(struct plan *p, struct arena *arena)
     read_rest(p);
 }
 
-static bool read_plan(struct span definition, struct arena *arena, struct plan *p)
+static bool read_plan_for(struct span definition, struct span chosen, struct span renamed,
+                          struct arena *arena, struct plan *p)
 {
     static const struct fval on = { FVAL_TEXT, .n = 2, .text = (const uint8_t *)"on" };
     *p = (struct plan){ 0 };
@@ -164,6 +172,7 @@ static bool read_plan(struct span definition, struct arena *arena, struct plan *
     p->rest = rule && rule->n ? rule : NULL;
     p->shorthand = users || share || (!p->rest && !field(&p->def, "variants"));
     read_variants(p);
+    p->chosen = chosen, p->renamed = renamed;
     if (p->shorthand)
         p->rest = !users && !share && field(&p->def, "enabled") ? &on : NULL;
     read_steps(p, arena);
@@ -172,6 +181,11 @@ static bool read_plan(struct span definition, struct arena *arena, struct plan *
     p->n_users += users ? users->n : 0;
     p->listed = users && users->type == FVAL_LIST ? users : p->listed;
     return true;
+}
+
+static bool read_plan(struct span definition, struct arena *arena, struct plan *p)
+{
+    return read_plan_for(definition, SPAN_NONE, SPAN_NONE, arena, p);
 }
 
 /* ---- describing ---- */
@@ -186,6 +200,19 @@ static const char *everyone_gets(struct span variant, struct arena *arena)
     return arena_format(arena, "everyone gets %.*s", SPAN_ARG(utf8_truncate(variant, WORDS_MAX)));
 }
 
+static const char *describe_split(const struct plan *p, struct arena *arena)
+{
+    const char *text = "";
+    for (uint32_t i = p->split->n - p->n_parts; i < p->split->n && strlen(text) <= WORDS_MAX; i++) {
+        const struct fval *part = p->split->items[i].items;
+        text = arena_format(arena, "%s%s%.4g%% %.*s", text, text[0] ? ", " : "",
+                            100 * part[1].number / p->total, SPAN_ARG(fval_span(part)));
+    }
+    return text[0] && p->total > 0 && strlen(text) <= WORDS_MAX
+               ? text
+               : arena_format(arena, "a split of %u variants", p->n_parts);
+}
+
 /* Describes the result for the users whom no step matches. Returns NULL if that is "off". */
 static const char *describe_rest(const struct plan *p, struct arena *arena)
 {
@@ -193,7 +220,7 @@ static const char *describe_rest(const struct plan *p, struct arena *arena)
     if (p->percentage < 0)
         return "a custom rule";
     if (p->split && (!p->on.len || p->n_parts > 2))
-        return arena_format(arena, "a split of %u variants", p->n_parts);
+        return describe_split(p, arena);
     if (p->percentage > 0)
         return p->percentage < 100 || p->split ? arena_format(arena, "%.4g%%", p->percentage)
                                                : "everyone";
@@ -384,7 +411,7 @@ static bool is_list_of_texts(const struct jdoc *list)
 
 struct update {
     struct fval share; /* a number, or null if the change names none */
-    const struct jdoc *users, *rules;
+    const struct jdoc *users, *rules, *weights, *gets;
     struct span project;
 };
 
@@ -392,14 +419,17 @@ static const char *read_update(const struct jdoc *change, struct arena *arena, s
 {
     const struct jdoc *share = jdoc_get(change, "percentage");
     char why[FLAG_WHY_MAX];
-    *u = (struct update){ .users = jdoc_get(change, "users"), .rules = jdoc_get(change, "rules") };
+    *u = (struct update){ .users = jdoc_get(change, "users"),
+                          .rules = jdoc_get(change, "rules"),
+                          .weights = jdoc_get(change, "weights"),
+                          .gets = jdoc_get(change, "gets") };
     if (share &&
         (share->type != JDOC_NUMBER || fval_read(share->text, arena, &u->share, why) != ERR_OK ||
          u->share.number < 0 || u->share.number > 100))
         return "the percentage must be a number from 0 to 100";
     if ((u->users && !is_list_of_texts(u->users)) || (u->rules && !is_list_of_texts(u->rules)))
         return "users and rules must be lists of strings, none of them empty";
-    return share || u->users || u->rules ? NULL : "an update needs percentage, users or rules";
+    return share && u->weights ? "give a percentage or weights, not both" : NULL;
 }
 
 /* Replaces the plan's steps by those that the update names. */
@@ -424,7 +454,17 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
     return refusal;
 }
 
+#define DAMAGED "the flag's definition is damaged; write it again"
 #define EDIT_IT "; edit it in the web UI, or as JSON with confman flag get and confman flag set"
+
+/* Returns the rule for the steps, each followed by a comma, and the result for all others. */
+static struct span chain_of(struct span steps, struct span rest, struct arena *arena)
+{
+    if (!steps.len && rest.data[0] == '{')
+        return rest;
+    return ARENA_JOIN(arena, SPAN("{\"if\":["), steps.len ? steps : SPAN("true,"), rest,
+                      SPAN("]}"));
+}
 
 /* Writes the plan out as a rule. A flag that is off keeps the default variant that it serves. */
 static const char *write_targeting(const struct plan *p, const struct fval *stored,
@@ -438,9 +478,7 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
     size_t n = 3;
     if (!rest.len)
         return "this flag's split or rule cannot take that percentage" EDIT_IT;
-    if (steps.len || rest.data[0] != '{')
-        edits[2].value = ARENA_JOIN(arena, SPAN("{\"if\":["), steps.len ? steps : SPAN("true,"),
-                                    rest, SPAN("]}"));
+    edits[2].value = chain_of(steps, rest, arena);
     if (!p->variants)
         edits[n++] = (struct edit){ "variants", SPAN("{\"on\":true,\"off\":false}") };
     if (p->fallback.len && !field(stored, "defaultVariant"))
@@ -456,27 +494,143 @@ static bool stays_short(const struct plan *p, double percentage)
            !means_on(p, p->fallback);
 }
 
-static const char *update_targeting(struct span *definition, const struct jdoc *change,
-                                    struct span project, struct arena *arena)
+const char *flagset_expand_shorthands(struct span *definition, struct arena *arena)
 {
-    struct span text = definition->len ? *definition : SPAN("{}");
-    struct update u;
+    struct plan p;
+    if (!read_plan(*definition, arena, &p))
+        return DAMAGED;
+    if (!p.shorthand)
+        return NULL;
+    const struct fval_member *listed = flagset_member(&p.def, "target_users");
+    (void)update_steps(&p, &(struct update){ 0 }, listed ? listed->raw : SPAN_NONE, arena);
+    return write_targeting(&p, &p.def, p.percentage, arena, definition);
+}
+
+static void put_weight(const struct jdoc *weight, struct buf *out)
+{
+    buf_text(out, out->len ? ",[" : "[");
+    jdoc_write_text(weight->name, out);
+    buf_format(out, ",%.*s]", SPAN_ARG(weight->text));
+}
+
+static const char *check_weights(const struct plan *p, const struct jdoc *weights,
+                                 struct arena *arena, const struct jdoc **only)
+{
+    const struct fval *hash = field(&p->def, "bucketing");
+    int64_t weight, total = 0;
+    hash = field(hash, "algorithm") ? field(hash, "algorithm") : hash;
+    for (const struct jdoc *w = weights->items; w < weights->items + weights->n; w++) {
+        if (!fval_find(p->variants, w->name))
+            return arena_format(arena, "the flag has no variant \"%.*s\"; add it with --variant",
+                                SPAN_ARG(utf8_truncate(w->name, WORDS_MAX)));
+        if (!jdoc_to_uint(w, &weight) || weight > INT32_MAX)
+            return "weights must be integers; for 99.5% and 0.5%, write 995 and 5";
+        *only = !weight ? *only : total ? NULL : w;
+        total += weight;
+    }
+    if (p->split && span_starts(text_of(hash), SPAN("unleash")) && (double)total != p->total)
+        return arena_format(
+            arena,
+            "with Unleash's hash, the weights must still add up to %g, or all users are dealt anew",
+            p->total);
+    return total ? NULL : "at least one weight must be above 0";
+}
+
+/* A split keeps its order and what it hashes, so that as few users as possible change sides. A
+ * variant for everybody is no split, and so needs no targeting key. */
+static struct span split_by_weights(const struct plan *p, const struct jdoc *weights,
+                                    const struct jdoc *only, struct arena *arena)
+{
+    bool *placed = ARENA_ARRAY(arena, bool, weights->n + 1);
+    struct buf b;
+    if (only && !p->split)
+        return quoted(only->name, arena);
+    buf_open(&b, arena->alloc);
+    for (uint32_t i = 0; p->split && i < p->split->n; i++) {
+        const struct fval *part = &p->split->items[i];
+        const struct jdoc *w = part->type == FVAL_LIST && part->n
+                                   ? jdoc_member(weights, fval_span(part->items))
+                                   : NULL;
+        if (part->type != FVAL_LIST && i == 0)
+            buf_span(&b, json_of(part, arena));
+        if (w && !placed[w->place])
+            put_weight(w, &b), placed[w->place] = true;
+    }
+    for (uint32_t i = 0; i < weights->n; i++)
+        if (!placed[i])
+            put_weight(&weights->items[i], &b);
+    struct span parts = arena_take(arena, &b);
+    if (only && parts.data[0] == '[' && !field(field(&p->def, "bucketing"), "algorithm"))
+        return quoted(only->name, arena);
+    return ARENA_JOIN(arena, SPAN("{\"fractional\":["), parts, SPAN("]}"));
+}
+
+/* Replaces the result for the users whom no step matches, and keeps the steps as they are. */
+static const char *update_weights(struct span *definition, const struct jdoc *weights,
+                                  struct arena *arena)
+{
+    const struct jdoc *only = NULL;
+    const char *refusal = flagset_expand_shorthands(definition, arena);
+    struct plan p;
+    struct buf b;
+    if (refusal || !read_plan(*definition, arena, &p))
+        return refusal ? refusal : DAMAGED;
+    if (p.percentage < 0)
+        return "this flag's rule cannot take weights" EDIT_IT;
+    if ((refusal = check_weights(&p, weights, arena, &only)) != NULL)
+        return refusal;
+    buf_open(&b, arena->alloc);
+    for (const struct fval *rule = field(&p.def, "targeting"), *list;
+         (list = flagset_arguments(rule, "if")) != NULL;) {
+        uint32_t i = 0;
+        for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
+            buf_span(&b, ARENA_JOIN(arena, json_of(&list->items[i], arena), SPAN(","),
+                                    json_of(&list->items[i + 1], arena), SPAN(",")));
+        i += i + 1 < list->n;
+        rule = i < list->n ? &list->items[i] : NULL;
+    }
+    struct edit edit = { "targeting", chain_of(arena_take(arena, &b),
+                                               split_by_weights(&p, weights, only, arena), arena) };
+    *definition = flagset_edit(&p.def, &edit, 1, arena);
+    return NULL;
+}
+
+/* In a flag without a variant "on", users and rules get the variant that they have, or `gets`. */
+static const char *choose_variant(struct plan *p, const struct update *u, struct span text,
+                                  struct arena *arena)
+{
+    struct span gets = u->gets ? u->gets->text : p->first_result;
+    if (p->on.len)
+        return u->gets ? "this flag's users and rules get its variant \"on\"; leave out --gets"
+                       : NULL;
+    if (u->share.type == FVAL_NUMBER)
+        return "this flag has no variant \"on\"; use --weights, or the web UI";
+    if (!fval_find(p->variants, gets))
+        return "name the variant that the users and rules get, with --gets; confman flag get shows "
+               "them";
+    (void)read_plan_for(text, p->first_result.len ? p->first_result : gets, gets, arena, p);
+    p->on = gets;
+    p->split = NULL; /* The result for all others stays as it is. */
+    p->percentage = p->rest ? -1 : 0;
+    return NULL;
+}
+
+static const char *update_steps_and_share(struct span *definition, const struct update *u,
+                                          struct arena *arena)
+{
+    struct span on = flagset_switch_on(*definition, arena);
     struct fval stored;
     struct plan p;
-    const char *refusal = read_update(change, arena, &u);
-    if (refusal)
-        return refusal;
-    u.project = project;
-    if (!flagset_read(text, arena, &stored) ||
-        !read_plan(flagset_switch_on(text, arena), arena, &p))
-        return "the flag's definition is damaged; write it again";
-    if (!p.on.len || p.n_others)
-        return "this flag has exceptions, or variants other than on and off" EDIT_IT;
+    if (!flagset_read(*definition, arena, &stored) || !read_plan(on, arena, &p))
+        return DAMAGED;
+    const char *refusal = choose_variant(&p, u, on, arena);
+    if (refusal || p.n_others)
+        return refusal ? refusal : "this flag's steps give different variants" EDIT_IT;
     const struct fval_member *listed = flagset_member(&stored, "target_users");
-    struct span users = listed && !u.users ? listed->raw : SPAN_NONE;
-    users = u.users && u.users->n ? jdoc_serialize(u.users, arena) : users;
-    double percentage = u.share.type == FVAL_NUMBER ? u.share.number : p.percentage;
-    if ((refusal = update_steps(&p, &u, users, arena)) != NULL)
+    struct span users = listed && !u->users ? listed->raw : SPAN_NONE;
+    users = u->users && u->users->n ? jdoc_serialize(u->users, arena) : users;
+    double percentage = u->share.type == FVAL_NUMBER ? u->share.number : p.percentage;
+    if ((refusal = update_steps(&p, u, users, arena)) != NULL)
         return refusal;
     if (!stays_short(&p, percentage))
         return write_targeting(&p, &stored, percentage, arena, definition);
@@ -487,11 +641,14 @@ static const char *update_targeting(struct span *definition, const struct jdoc *
     return NULL;
 }
 
-const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
-                           struct arena *arena)
+const char *flagset_update_targeting(struct span *definition, const struct jdoc *change,
+                                     struct span project, struct arena *arena)
 {
-    bool only_marks = jdoc_get(change, FLAG_PUBLIC) && !jdoc_get(change, "percentage") &&
-                      !jdoc_get(change, "users") && !jdoc_get(change, "rules");
-    const char *refusal = only_marks ? NULL : update_targeting(definition, change, project, arena);
-    return refusal ? refusal : flagset_update_public(definition, change, arena);
+    struct update u;
+    const char *refusal = read_update(change, arena, &u);
+    u.project = project;
+    *definition = definition->len ? *definition : SPAN("{}");
+    if (!refusal && (u.share.type == FVAL_NUMBER || u.users || u.rules || u.gets))
+        refusal = update_steps_and_share(definition, &u, arena);
+    return refusal || !u.weights ? refusal : update_weights(definition, u.weights, arena);
 }

@@ -10,9 +10,8 @@
  * on the time or on other flags. `definition` need not be valid. */
 const char *flagset_audience(struct span definition, struct arena *arena);
 
-/* Applies the fields "percentage", "users" and "rules" of `change` to *definition, which is empty
- * for a new flag. `project` owns the flag, or is empty. Returns why that is not possible, or
- * NULL. */
+/* Applies the fields of a FlagUpdate (api/rest/spec/change.api) to *definition, which is empty for
+ * a new flag. `project` owns the flag, or is empty. Returns why that is not possible, or NULL. */
 const char *flagset_update(struct span *definition, const struct jdoc *change, struct span project,
                            struct arena *arena);
 
@@ -21,3 +20,4 @@ const char *flagset_dropped(struct span before, struct span after, struct arena 
 /* Returns a warning if `after` lacks some of the rules, or else users, of `before`, or NULL. */
 const char *flagset_dropped_entries(struct span before, struct span after, bool rules,
                                     struct arena *arena);
+bool flagset_is_update_field(struct span name);

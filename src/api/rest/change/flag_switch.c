@@ -32,8 +32,7 @@ static void append_write(const struct jdoc *item, struct span definition, struct
         buf_format(b, ",\"op\":\"switch_%s\"", switches_off(item) ? "off" : "on");
     for (uint32_t i = 0; i < item->n; i++) {
         struct span name = item->items[i].name;
-        bool part = span_is(name, "percentage") || span_is(name, "users") ||
-                    span_is(name, "rules") || span_is(name, "public");
+        bool part = flagset_is_update_field(name);
         if (span_is(name, "off_variant") && is_op(item, "switch_off"))
             continue;
         if (span_is(name, "op") || span_is(name, "value") || (part && is_op(item, "update")))
@@ -215,7 +214,7 @@ static const char *update(struct rest_call *call, const struct kv *kv, const str
     const char *refusal = flagset_update(definition, item, project, arena), *state = NULL;
     if (refusal || flagset_is_killed_but_on(*definition, arena))
         return refusal;
-    if (!jdoc_get(item, "percentage") && !jdoc_get(item, "public") &&
+    if (!jdoc_get(item, "percentage") && (jdoc_get(item, "users") || jdoc_get(item, "rules")) &&
         span_is(span_text(flagset_audience(*definition, arena)), "everyone"))
         state = "everyone still gets the flag; to limit it, set the percentage to 0";
     for (int rules = 1; rules >= 0 && before.len; rules--) {

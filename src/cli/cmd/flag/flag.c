@@ -77,6 +77,8 @@ static int run_list(const struct options *o, struct arena *arena)
     int status;
     bool warned = false;
     struct table *t = NULL;
+    if (option_flag(o, "all-environments"))
+        return flag_list_everywhere(o, arena);
     do {
         status = read_page(o, after, arena, &page);
         const char *warning = jsonr_get_string(page, "warning");
@@ -391,7 +393,11 @@ static int run_update(const struct options *o)
         json_object_set_new(change, "public", json_boolean(option_flag(o, "public")));
     put_list(o, change, "users", "users", "no-users", ',');
     put_list(o, change, "rules", "rule", "no-rules", 0);
-    int status = flag_send_change(o, change, NULL);
+    int status = flag_put_variants(o, change);
+    if (status == EXIT_DONE)
+        status = flag_send_change(o, change, NULL);
+    else
+        json_decref(change);
     if (status == EXIT_DONE && !cli_change_way(o))
         cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     return status;
@@ -401,9 +407,9 @@ static int run_set(const struct options *o, struct arena *arena)
 {
     struct cli_request r;
     json_t *f = NULL;
-    if (option_given(o, "percentage") || option_given(o, "users") || option_given(o, "rule") ||
-        option_flag(o, "no-users") || option_flag(o, "no-rules") || option_flag(o, "public") ||
-        option_flag(o, "no-public"))
+    if (flag_names_variants(o) || option_given(o, "percentage") || option_given(o, "users") ||
+        option_given(o, "rule") || option_flag(o, "no-users") || option_flag(o, "no-rules") ||
+        option_flag(o, "public") || option_flag(o, "no-public"))
         return run_update(o);
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
@@ -425,6 +431,8 @@ static int run_set(const struct options *o, struct arena *arena)
 static int run_delete(const struct options *o, struct arena *arena)
 {
     int status;
+    if (option_flag(o, "all-environments"))
+        return flag_delete_everywhere(o);
     return try_txn(o, "delete", NULL, &status) ? status : request_run(o, arena);
 }
 
@@ -544,13 +552,35 @@ static const struct cli_option
     opt_no_users = { "no-users", OPTION_FLAG, .text = "remove its users", .excludes = "users" },
     opt_no_rules = { "no-rules", OPTION_FLAG, .text = "remove its rules", .excludes = "rule" };
 
+static const struct cli_option
+    opt_variant = { "variant", OPTION_LIST, "NAME=VALUE",
+                    .text = "a variant, whose value is JSON or else text; repeat it; replaces all "
+                            "variants" },
+    opt_weights = { "weights", OPTION_TEXT, "NAME=N,...",
+                    .text = "split users among variants by these weights",
+                    .excludes = "percentage" },
+    opt_default_variant = { "default-variant", OPTION_TEXT, "VARIANT",
+                            .text = "the variant for users whom no rule or split reaches" },
+    opt_off_variant = { "off-variant", OPTION_TEXT, "VARIANT",
+                        .text = "the variant that everybody gets while the flag is off" },
+    opt_gets = { "gets", OPTION_TEXT, "VARIANT",
+                 .text = "the variant for --users and --rule, if the flag has no variant \"on\"" },
+    opt_description = { "description", OPTION_TEXT, "TEXT", .text = "what the flag is for" },
+    opt_everywhere = { "all-environments", OPTION_FLAG,
+                       .text = "all environments of the project, or else of the cluster",
+                       .excludes = "environment" },
+    opt_as_number = { "as-number", OPTION_LIST, "ATTRIBUTE",
+                      .text = "compare this attribute with values such as 17.4 as a number" },
+    opt_as_version = { "as-version", OPTION_LIST, "ATTRIBUTE",
+                       .text = "compare this attribute with such values as a version" };
+
 #define WRITE_OPTIONS                                                                              \
     &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait
 
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text = "list flags, and on a terminal who gets each and when it was last used",
-      .options = { &opt_environment, &opt_own, &opt_unused } },
+      .options = { &opt_environment, &opt_own, &opt_unused, &opt_everywhere } },
     { "get NAME", VERB_READS, run_get_one, .names = { NAMES_FLAG, .arg = 1 }, .method = "GET",
       .path = "/v1/flags/$1?environment&own", .text = "print a definition",
       .options = { &opt_environment, &opt_own } },
@@ -560,10 +590,16 @@ static const struct cli_verb flag_verbs[] = {
       .text = "create a flag, or change who gets it. Each option replaces only the part that it "
               "names; a definition in JSON or YAML replaces the whole flag",
       .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules,
-                   &opt_public, &opt_no_public, &opt_file, WRITE_OPTIONS, &opt_set_force } },
+                   &opt_variant, &opt_weights, &opt_default_variant, &opt_off_variant, &opt_gets,
+                   &opt_description, &opt_public, &opt_no_public, &opt_file, WRITE_OPTIONS,
+                   &opt_set_force } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
-      .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force } },
+      .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force, &opt_everywhere } },
+    { "fix [PREFIX]", VERB_WRITES, flag_run_fix, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
+      .would = "correct the rules of flags",
+      .text = "propose a draft that corrects the rules that releases up to 0.4 generated wrongly",
+      .options = { WRITE_OPTIONS, &opt_as_number, &opt_as_version } },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
       .text = "evaluate a flag for a context such as targetingKey=ann",

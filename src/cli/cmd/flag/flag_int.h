@@ -13,3 +13,16 @@ int flag_read_stored(const struct options *o, bool latest, struct arena *arena, 
 
 int flag_run_disable(const struct options *o, struct arena *arena);
 int flag_run_enable(const struct options *o, struct arena *arena);
+
+/* Appends an environment's flags whose names begin with the command's argument to the array `out`.
+ * `query` is empty, or begins with "?". */
+int flag_read_all(const struct options *o, const char *environment, const char *query, json_t *out);
+/* Sends an array of changes, each with its environment, as one transaction. */
+int flag_send_changes(const struct options *o, json_t *changes);
+int flag_list_everywhere(const struct options *o, struct arena *arena);
+int flag_delete_everywhere(const struct options *o);
+int flag_run_fix(const struct options *o, struct arena *arena);
+
+bool flag_names_variants(const struct options *o);
+/* Adds the options for variants, weights and the description to an update. */
+int flag_put_variants(const struct options *o, json_t *change);

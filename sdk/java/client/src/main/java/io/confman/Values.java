@@ -60,11 +60,12 @@ final class Values {
         if (given instanceof OffsetDateTime || given instanceof ZonedDateTime) {
             return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format((Temporal) given);
         }
-        if (given instanceof LocalDateTime local) { // As elsewhere in Java, it is in the JVM's zone.
+        if (given instanceof LocalDateTime local) { // It is in the JVM's zone, as elsewhere.
             return textOf(local.atZone(ZoneId.systemDefault()));
         }
-        if (given instanceof Date date) { // java.sql.Date does not support toInstant.
-            return Instant.ofEpochMilli(date.getTime()).toString();
+        if (given instanceof Date date) { // The SDK does not require the module java.sql.
+            boolean isDay = date.getClass().getName().equals("java.sql.Date");
+            return (isDay ? date : Instant.ofEpochMilli(date.getTime())).toString();
         }
         if (given instanceof Enum<?> constant) {
             return constant.name();

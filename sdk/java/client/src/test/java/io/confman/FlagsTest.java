@@ -16,7 +16,9 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalDate;
 import java.util.ArrayList;
+import java.util.Date;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -73,6 +75,8 @@ class FlagsTest {
                 + "['===',['time',['var',['at']]],1500],['===',['var',['enum']],'CACHE']]"));
         assertEquals(true, set.evaluate("f", Map.of("set", Set.of(0.1f), "n", 7L,
                 "at", Instant.ofEpochMilli(1500), "enum", Source.CACHE)).value());
+        assertEquals("2030-01-31", Values.of(LocalDate.of(2030, 1, 31)));
+        assertEquals("1970-01-01T00:00:01.500Z", Values.of(new Date(1500)));
     }
 
     @Test
