@@ -553,7 +553,6 @@ static void respond(struct survey *s)
     add_page_keys(s, n);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
-    c->wrong_rules = doctor_find_wrong_rules(n->machine.kv, may_read_key, s, &n->turn);
     doctor_run_diagnostics(c, &n->turn, &report);
     struct jsonw *w = http_begin_json_response(&call->arena);
     doctor_write_report_json(&report, w);

@@ -5,7 +5,6 @@
 #include "core/clock/clock.h"
 #include "core/alarm/alarm.h"
 #include "link/peer/peer.h"
-#include "node/doctor/wrong_rules.h"
 #include "wire/json/json.h"
 
 enum { DOCTOR_CERTIFICATE_WARNING_S = 14 * 86400, DOCTOR_CERTIFICATE_KINDS = 5 };
@@ -154,7 +153,6 @@ struct doctor_cluster {
     struct span broken_ancestry;
     int64_t conflicts;        /* between regions; the most that one of them stores */
     struct span stopped_home; /* a home region that is fenced or drained */
-    struct doctor_wrong_rules wrong_rules;
     bool could_fence;         /* three regions or more are unfenced, and nobody chose that */
     bool bare_majority;       /* fencing stops the homes if one more region is lost */
     bool failover_by_option;  /* only regions with --region-failover-seconds take over */

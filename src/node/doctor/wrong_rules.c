@@ -20,9 +20,24 @@ static bool has_wrong_rule(const struct kv_version *v, struct arena *arena, stru
     return flagset_fix_shared(kv_value(v), NULL, arena, &unused);
 }
 
-struct doctor_wrong_rules doctor_find_wrong_rules(const struct kv *kv,
-                                                  bool (*may_read)(void *context, struct span key),
-                                                  void *context, struct arena *arena)
+static struct doctor_finding *prepend(enum doctor_severity severity, const char *title,
+                                      struct doctor_finding *list, struct arena *arena)
+{
+    struct doctor_finding *f = ARENA_NEW(arena, struct doctor_finding);
+    *f = (struct doctor_finding){
+        .check = DOCTOR_FLAGS,
+        .severity = severity,
+        .title = title,
+        .action = "Run confman flag fix in each environment. See docs/flags/rules.md",
+        .next = list,
+    };
+    return f;
+}
+
+struct doctor_finding *doctor_add_wrong_rules(const struct kv *kv,
+                                              bool (*may_read)(void *context, struct span key),
+                                              void *context, struct doctor_finding *list,
+                                              struct arena *arena)
 {
     struct kv_range range = { .key = SPAN(FLAGSET_FLAGS), /* The shared segments follow. */
                               .range_end = kv_prefix_end(SPAN(FLAGSET_SHARED), arena) };
@@ -32,6 +47,7 @@ struct doctor_wrong_rules doctor_find_wrong_rules(const struct kv *kv,
     size_t parsed = 0, n = 0;
     bool complete = kv_range(kv, &range, arena, &all) == ERR_OK;
     buf_open(&names, arena->alloc);
+    buf_text(&names, "Rules may match the wrong users: ");
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; complete && i < all.n; i++, arena_reset(&scratch)) {
         const struct kv_version *v = all.items[i];
@@ -48,5 +64,7 @@ struct doctor_wrong_rules doctor_find_wrong_rules(const struct kv *kv,
     if (n > NAMED_MAX)
         buf_format(&names, " and %zu more", n - NAMED_MAX);
     const char *text = arena_take_text(arena, &names);
-    return (struct doctor_wrong_rules){ n ? text : NULL, !complete };
+    if (!complete)
+        list = prepend(DOCTOR_ADVICE, "There are too many flags to check all rules", list, arena);
+    return n ? prepend(DOCTOR_WARNING, text, list, arena) : list;
 }

@@ -17,7 +17,7 @@ class FlagDeleteEverywhere(Step):
         writes = {(env, name): None for env, name in m.values if name == self.name}
         if self.who != "root" or not writes or not is_flag(self.name):
             raise Skip
-        change(m, self.who, writes, enables=True)
+        change(m, self.who, writes)
 
     def cli(self, c):
         return c.cli("flag", "delete", self.name, all_environments=True)
