@@ -18,6 +18,7 @@
 #include "node/doctor/off_variants.h"
 #include "node/doctor/facts.h"
 #include "node/doctor/flag_needs.h"
+#include "node/doctor/wrong_rules.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
 #include "node/secrets/check.h"
@@ -547,6 +548,7 @@ static void respond(struct survey *s)
     add_sinks_and_guards(s, n, &n->turn);
     struct doctor_finding *flags =
         doctor_check_off_variants(n->machine.kv, may_read_key, s, &n->turn);
+    flags = doctor_add_wrong_rules(n->machine.kv, may_read_key, s, flags, &n->turn);
     c->flags = doctor_check_flag_needs(n->machine.kv, may_read_key, s, flags, &n->turn);
     add_rotations(s, n);
     add_failing_lease(s, n);
