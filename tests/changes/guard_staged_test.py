@@ -356,7 +356,7 @@ class GuardStagedTest(unittest.TestCase):
                          "/ofrep/v1/evaluate/flags/beta?environment=" + self.base,
                          {"context": context})[1]
             return answer.get("errorCode") or answer["variant"]
-        self.call("PUT", "flags/beta?environment=" + self.base, {"percentage": 100})
+        self.call("PUT", "flags/beta?environment=" + self.base, {"percentage": 99.99})
         rollout = self.roll_out(self.base, waves=[{"where": {"plan": "staff"}}, {}], kind="flag",
                                 key="beta", value=OFF)
         self.addCleanup(self.call, "POST", rollout + ":abort", {})
