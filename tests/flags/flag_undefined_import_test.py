@@ -162,3 +162,11 @@ class UndefinedImportTest(ServerTest):
             self.assertIs(self.value(name, targetingKey="ann", staff=True), off, name)
             self.flag("enable", name)
             self.assertIs(self.value(name, targetingKey="ann", staff=True), on, name)
+
+    def test_a_later_file_undoes_only_its_own_switch(self):
+        def bring(on):
+            self.bring("unleash", export([strategy("f")], f=on))
+            return self.value("f", targetingKey="ann")
+        self.assertEqual([bring(False), bring(True)], [False, True])
+        self.flag("disable", "f")
+        self.assertIs(bring(True), False)
