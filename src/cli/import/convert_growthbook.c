@@ -152,6 +152,8 @@ static json_t *if_ordered(struct convert *c, json_t *x, const json_t *value, jso
 {
     if (!json_is_string(value) && !json_is_number(value))
         convert_refuse(c, "a condition orders by a value that is no number or string");
+    convert_warn(c, "its comparisons by order match neither a missing attribute nor one of another "
+                    "type; older SDKs of GrowthBook convert those");
     return json_pack("{s:[o, o]}", "and",
                      convert_has_type(x, json_is_string(value) ? "string" : "number"), test);
 }
