@@ -130,10 +130,10 @@ class FlagsThatAreAlreadyOff(unittest.TestCase):
         eu, us = regions.join()
         eu.do("PUT", "environments/prod", dict(parent="default"))
         for name in "scheduled", "inherited", "idle", "late":
-            eu.do("PUT", "flags/" + name, KILLED)
+            eu.do("PUT", "flags/" + name, dict(KILLED, enabled=name != "idle"))
         eu.do("PUT", "flags/fallback", dict(ON, state="DISABLED"))
         draft = "drafts/%d" % eu.do("POST", "drafts", dict(
-            changes=[dict(kind="flag", key="scheduled", value=ON)])).json["id"]
+            changes=[dict(kind="flag", key="scheduled", value=dict(ON, kill=False))])).json["id"]
         eu.do("POST", draft + ":schedule", dict(at="2100-01-01T00:00:00Z"))
         regions.settle()
         eu.door.kill()
@@ -318,7 +318,7 @@ class WithoutFailover(ThreeRegions):
         eu, ap = self.eu, self.ap
         eu.do("PUT", "flags/rolled", KILLED)
         rollout = eu.do("POST", "rollouts", dict(
-            changes=[dict(kind="flag", key="rolled", value=ON)], bake_s=600,
+            changes=[dict(kind="flag", key="rolled", value=dict(ON, kill=False))], bake_s=600,
             waves=[dict(where=dict(plan="staff"))])).json["id"]
 
         def staff_has_it():
@@ -434,7 +434,8 @@ class WithUsers(ThreeRegions):
                *ROOT_USER)
         eu.do("PUT", "users/leaver", dict(roles=["leaver"]))
         eu.do("POST", "users/leaver?action=password", dict(password="leaver"))
-        inverted = dict(ON, defaultVariant="on", targeting={"if": [True, "off", "on"]})
+        inverted = dict(ON, defaultVariant="on", targeting={"if": [True, "off", "on"]},
+                        metadata=dict(offVariant="on"))
         eu.do("PUT", "flags/g", ON)
         eu.do("PUT", "flags/g-inverted", inverted)
         eu.do("PUT", "guards/g", dict(approvals=1, flags=True))

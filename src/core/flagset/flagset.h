@@ -149,8 +149,8 @@ bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
  * variant. */
 bool flagset_is_killed_but_on(struct span definition, struct arena *arena);
 
-/* The state machine applies log entries with the functions from here on (core/region, core/reserve),
- * so their results must never change. Requests use switch.h.
+/* The state machine applies log entries with the functions from here on (core/region and
+ * core/reserve), so their results must never change. Requests use switch.h.
  *
  * These return the definition switched, or an empty span if it is no object. Off, it serves its
  * off variant to everybody; the result is also empty if it has none. Disabled, it serves no value.

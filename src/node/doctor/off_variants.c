@@ -4,11 +4,6 @@
 #include "core/flagset/flagset.h"
 #include "core/flagset/switch.h"
 
-enum {
-    NAMED_MAX = 20,
-    PARSED_BYTES_MAX = 1 << 20, /* of definitions, so that a report takes a few milliseconds */
-};
-
 struct finding {
     struct buf names;
     size_t n;
@@ -16,7 +11,7 @@ struct finding {
 
 static void note(struct finding *f, struct span environment, struct span name)
 {
-    if (f->n++ < NAMED_MAX)
+    if (f->n++ < DOCTOR_FLAGS_NAMED_MAX)
         buf_format(&f->names, "%s%.*s in %.*s", f->n > 1 ? ", " : "", SPAN_ARG(name),
                    SPAN_ARG(environment));
 }
@@ -25,8 +20,8 @@ static void note(struct finding *f, struct span environment, struct span name)
 static struct doctor_finding *report(struct finding *f, struct doctor_finding what,
                                      struct doctor_finding *next, struct arena *arena)
 {
-    if (f->n > NAMED_MAX)
-        buf_format(&f->names, " and %zu more", f->n - NAMED_MAX);
+    if (f->n > DOCTOR_FLAGS_NAMED_MAX)
+        buf_format(&f->names, " and %zu more", f->n - DOCTOR_FLAGS_NAMED_MAX);
     what.check = DOCTOR_FLAGS;
     what.title = arena_format(arena, "%s%s", what.title, arena_take_text(arena, &f->names));
     what.next = next;
@@ -70,7 +65,7 @@ struct doctor_finding *doctor_check_off_variants(const struct kv *kv,
         else if (!flagset_off_variant(text, &scratch).data)
             note(&lacking, environment, name);
         parsed += text.len;
-        complete = parsed < PARSED_BYTES_MAX || i + 1 == all.n;
+        complete = parsed < DOCTOR_FLAG_BYTES_MAX || i + 1 == all.n;
     }
     arena_close(&scratch);
     const struct doctor_finding no_variant = {

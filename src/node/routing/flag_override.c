@@ -72,10 +72,12 @@ static const struct kv_version *served_override(struct node *n, struct span key)
  * A flag can be switched off by disabling it, or by a kill switch, which serves the flag's default
  * variant. That variant can be true. So if the override is disabled or serves false, `definition`
  * must also be disabled or serve false. For any other override, either way of switching off
- * counts. */
+ * counts. Only the switch replaces the switch, because a later definition can undo the others. */
 static bool stays_off(struct span definition, const struct kv_version *override,
                       struct arena *arena)
 {
+    if (flagset_switch_of(definition, arena) < flagset_switch_of(kv_value(override), arena))
+        return false;
     return flagset_flag_is_off_and_serves_false(kv_value(override), arena)
                ? flagset_flag_is_off_and_serves_false(definition, arena)
                : flagset_is_flag_switched_off(definition, arena);
@@ -311,10 +313,10 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     struct span off = with_off_variant(n, now, override);
     if (!off.len)
         off = flagset_apply_kill_switch(kv_value(now), kv_value(override), &n->turn);
-    if (!stays_off(off, override, &n->turn))
-        off = flagset_apply_kill_switch(kv_value(now), SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
     if (flagset_switch_of(kv_value(override), &n->turn) == FLAG_SWITCHED_OFF)
         off = flagset_set_switch(off, flagset_serves_off_variant(off, &n->turn), &n->turn);
+    if (!stays_off(off, override, &n->turn))
+        off = flagset_apply_kill_switch(off, SPAN("{\"state\":\"DISABLED\"}"), &n->turn);
     buf_open(&body, &n->alloc);
     jsonw_open(&w, &body);
     jsonw_object(&w);
