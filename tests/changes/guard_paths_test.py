@@ -278,7 +278,8 @@ class PathsTest(Base):
         self.call("PUT", "/v1/flags/base?environment=prod",
                   dict(FLAG, defaultVariant="off", kill=True))
         self.call("DELETE", "/v1/flags/base?environment=prod", code="rollout_overlaps")
-        self.call("PUT", "/v1/flags/held-due?environment=prod", FLAG, "guard_approvals")
+        self.call("POST", "/v1/txn?environment=prod",
+                  [dict(op="switch_on", kind="flag", key="held-due")], "guard_approvals")
 
     def test_every_way_to_switch_a_flag_off_ends_its_rollout(self):
         off = dict(FLAG, state="DISABLED")

@@ -249,12 +249,13 @@ class WithoutFailover(ThreeRegions):
         self.all.settle()
         self.cut(eu, us, self.ap)
         eventually(lambda: "home_away" in alarms(us))
-        for definition in KILLED, ON:   # This precedes the override, so it does not end it.
+        off_and_on = KILLED, dict(ON, kill=False)
+        for definition in off_and_on:   # This precedes the override, so it does not end it.
             eu.do("PUT", "flags/kept", definition)
         for name in names:
             self.assertEqual(us.do("PUT", "flags/" + name, KILLED).status, 202)
         eu.do("DELETE", "flags/gone")
-        for definition in KILLED, ON:
+        for definition in off_and_on:
             eu.do("PUT", "flags/toggled", definition)
         self.heal()
         eventually(lambda: not us.door.metrics()["confman_flag_overrides"])
