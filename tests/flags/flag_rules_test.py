@@ -85,6 +85,7 @@ class RulesTest(ProjectTest):
         self.assertEqual([f"shop.old-{i}" in doctor() for i in (0, 6, 7, 8)],
                          [True, True, False, False])
         self.assertIn("--as-number x", self.flag("fix -e dev", 1).stderr)
+        self.assertIn("x >= version 0.25", self.flag("fix -e dev --as-version x --dry-run").stdout)
         said = self.flag("fix -e dev --as-number x").stdout
         for i, (_, correction, _) in enumerate(OLD_RULES):
             self.assertIn(f"shop.old-{i}: {correction}\n", said)
