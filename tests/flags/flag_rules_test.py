@@ -54,6 +54,12 @@ class RulesTest(ProjectTest):
         self.flag("set half -e dev --percentage 100")
         self.assertIs(self.result("half")["value"], True)
 
+    def test_everyone_keeps_a_flag_that_gets_a_rule_or_variants(self) -> None:
+        for name, options in ("a", "--rule 'x = 1'"), ("b", "--variant on=1 --variant off=0"):
+            self.flag(f"set all-{name} -e dev --percentage 100")
+            self.flag(f"set all-{name} -e dev {options}")
+            self.assertEqual(self.result("all-" + name)["variant"], "on")
+
     def test_spellings_and_refusals(self) -> None:
         for rule, shown in (("conversion >= 3", "conversion >= number 3"),
                             ("v>v17.4", "v > version v17.4"), ("b != true", "b = false"),

@@ -392,7 +392,8 @@ static struct span rest_for(const struct plan *p, double percentage, struct aren
 {
     if (percentage == 100 && is_ordinary_split(p)) /* A split would need a targeting key. */
         return quoted(p->on, arena);
-    if (percentage == p->percentage && (p->rest || percentage == 0 || percentage == 100))
+    bool by_default = percentage == 0 || (percentage == 100 && means_on(p, p->fallback));
+    if (percentage == p->percentage && (p->rest || by_default))
         return p->rest ? json_of(p->rest, arena) : SPAN("null");
     if (p->percentage < 0 || (p->split && p->n_parts != 2) || (p->shorthand && !p->fallback.len))
         return SPAN_NONE;
