@@ -415,6 +415,7 @@ rule a=b
 root-key password
 root-key-out root.key
 search zz
+segment s
 select 1
 secrets n/p/
 service-environment child

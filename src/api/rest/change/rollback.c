@@ -10,9 +10,9 @@ static struct span scope(struct arena *arena, enum keys_prefix_id root, struct s
 }
 
 /* The keys of flags and segments differ only in their ends. */
-static void name_segments(struct change_set *c, struct arena *arena)
+static void name_segments(struct change_set *c, struct span kind, struct arena *arena)
 {
-    for (size_t i = 0; i < c->n_keys; i++)
+    for (size_t i = 0; span_is(kind, "segment") && i < c->n_keys; i++)
         c->keys[i] = segment_stored_name(c->keys[i], arena);
 }
 
@@ -75,8 +75,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
         c->keys = ARENA_NEW(arena, struct span);
         c->keys[c->n_keys++] = scope(arena, root, c->environment, key);
     }
-    if (segments)
-        name_segments(c, arena);
+    name_segments(c, kind, arena);
     return e;
 }
 
