@@ -98,10 +98,10 @@ export const OPERATORS = {
   "in segment": ["segment", (_, v) => ({ $ref: v })],
   "not in segment": ["segment", (_, v) => ({ "!": { $ref: v } })],
 };
-const SIGNS = Object.entries({ "=": "=", "≠": "!=", "≥": ">=", ">": ">", "≤": "<=", "<": "<" });
-for (const [shown, sign] of SIGNS)
+const SIGNS = { "=": "=", "≠": "!=", "≥": ">=", ">": ">", "≤": "<=", "<": "<" };
+for (const [shown, sign] of Object.entries(SIGNS))
   OPERATORS[`number ${shown}`] = ["number", (a, v) => compareNumbers(a, sign, v)];
-for (const [shown, sign] of SIGNS)
+for (const [shown, sign] of Object.entries(SIGNS))
   OPERATORS[`version ${shown}`] = ["string", (a, v) => compareVersions(a, sign, v)];
 
 /** @type {(row: Row) => any} */

@@ -386,8 +386,8 @@ export async function flags(view) {
       .sort()
       .pop();
     const use = last ? `, last used ${ago(last)} ago` : "";
-    const what = `${chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0]} everywhere${use}`;
-    return review({ items, verb: "Delete", what });
+    const subject = chosen.length > 1 ? plural(chosen.length, "flag") : chosen[0];
+    return review({ items, verb: "Delete", what: `${subject} everywhere${use}` });
   };
   if (writes)
     list.selectable((chosen) => [

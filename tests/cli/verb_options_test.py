@@ -32,8 +32,9 @@ CASES = {
     ("flag list", "unused"): (None, "--unused 30d"),
     ("flag import", "format"): ("flag import unleash.json", "--format unleash"),
     **{("flag set", option): ("flag set h --percentage 1", None)
-       for option in ("percentage", "users", "rule", "no-users", "no-rules", "variant", "weights",
+       for option in ("percentage", "users", "rule", "no-users", "no-rules", "variant",
                       "default-variant", "off-variant", "gets", "description")},
+    ("flag set", "weights"): ("flag set h --users ann", None),
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout status", "limit"): ("rollout status", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
