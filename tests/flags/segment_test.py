@@ -189,6 +189,16 @@ class AccessTest(Case):
         self.assertEqual([x["key"] for x in app.post("/ofrep/v1/evaluate/flags", {})["flags"]],
                          [f"{self.name}.cart"])
 
+    def test_segments_are_listed_in_pages(self) -> None:
+        for name in "abc":
+            self.cli(f"segment set {name} --users ann -e dev")
+            self.cli(f"flag set {name} --percentage 1 -e dev")
+        first = self.dev.get("segments?environment=dev&page_size=2")
+        rest = self.dev.get("segments?environment=dev&page_size=2&page_token=" +
+                            first["next_page_token"])
+        self.assertEqual([[x["name"][-1] for x in page["items"]] for page in (first, rest)],
+                         [["a", "b"], ["c"]])
+
     def test_a_shared_segment_keeps_its_name(self) -> None:
         staff = f"{self.name}.staff"
         self.root.post("import?format=flags&environment=dev",
