@@ -11,7 +11,7 @@ class FlagDeleteEverywhere(Step):
 
     @staticmethod
     def pick(d, api):
-        return dict(name=d.stored(is_flag)[1])
+        return dict(who="root", name=d.stored(is_flag)[1])
 
     def model(self, m):
         writes = {(env, name): None for env, name in m.values if name == self.name}
