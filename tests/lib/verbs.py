@@ -358,6 +358,7 @@ as-version a
 away 7
 bake 7
 below p/
+bucketing flagd3
 burst 7
 by ann
 change-log why
