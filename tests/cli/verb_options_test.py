@@ -76,7 +76,7 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("region restore-all", "force"), ("ca rotate", "ca-cert"), ("ca rotate", "ca-key"),
               ("apply", "plan"), ("plan", "out"), ("export", "dir"), ("export", "kinds"),
               ("region restore-all", "reason"), ("region discard-all", "reason"),
-              ("apply", "prune"), ("plan", "prune"),
+              ("apply", "prune"), ("plan", "prune"), ("flag export", "bucketing"),
               *(("flag fix", option) for option in ("as-number", "as-version", "change-log", "now",
                                                     "draft", "rollout")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"),

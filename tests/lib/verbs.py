@@ -134,7 +134,7 @@ flag fix
 flag delete f
 segment list
 segment get s
-segment set s --users c
+segment set s --description e
 segment history s
 segment rollback v1 s
 segment delete s
@@ -358,7 +358,6 @@ as-version a
 away 7
 bake 7
 below p/
-bucketing flagd3
 burst 7
 by ann
 change-log why
