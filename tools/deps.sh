@@ -22,10 +22,10 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
       python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
-      python3-psycopg2 python3-redis python3-confluent-kafka python3-botocore"
+      python3-psycopg2 python3-redis python3-confluent-kafka python3-botocore libfaketime"
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
-       dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter libfaketime g++ pkg-config
+       dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter g++ pkg-config
        protobuf-compiler-grpc python3-pip python3-venv maven openjdk-17-jdk-headless $site"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
