@@ -1,4 +1,5 @@
 """No member serves below cluster version 32, and data from below it opens."""
+import socket
 import subprocess
 from contextlib import ExitStack, closing
 
@@ -33,6 +34,18 @@ def test_a_new_cluster_starts_at_its_founders_version() -> None:
         first.cli.must("project", "create", "shop")
         start(late)
         assert state(late) == (NEWEST, True)
+
+
+def test_a_new_server_answers_as_soon_as_its_port_is_open() -> None:
+    with closing(Node()) as node:
+        node.process = subprocess.Popen(node.command(), stderr=subprocess.DEVNULL)
+        while node.process.poll() is None:  # No pause, or the server would be ready first.
+            with socket.socket() as client:
+                if client.connect_ex(("127.0.0.1", node.port)) == 0:
+                    client.sendall(b"GET /v1/flags HTTP/1.0\r\nHost: localhost\r\n\r\n")
+                    assert b" 200 " in client.makefile("rb").readline()
+                    return
+        pytest.fail("the server has ended")
 
 
 def test_a_version_below_32_cannot_be_held() -> None:

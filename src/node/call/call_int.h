@@ -94,7 +94,7 @@ struct serve {
     VEC(struct listener *) listeners;
     int refusals_told; /* TLS failures since the last tick */
     int64_t refusals_untold;
-    bool accept_paused;      /* out of descriptors; accepting resumes at the next tick */
+    bool accept_paused;      /* accepting resumes at the next tick, or at readiness */
     int64_t connections_max; /* --connections-max, capped by the descriptor limit */
     struct net *net;
     struct conn *conns; /* all connections, newest first */
@@ -224,6 +224,7 @@ static inline struct conn *conn_of(struct net_conn *net)
 extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
 void conn_compute_max_connections(struct node *n); /* computes connections_max */
+void conn_resume_accepting(struct node *n);
 void conn_tick(struct node *n);
 /* Closes an HTTP/1.1 connection if the client has shut down its sending side during a long-lived
  * call, such as a watch. Such a call ends only when the connection closes. */

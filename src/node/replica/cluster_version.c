@@ -64,6 +64,11 @@ bool replica_cluster_version_is_settled(const struct node *n)
     return n->state.replica->level_settled;
 }
 
+bool replica_awaits_own_first_version(const struct node *n)
+{
+    return n->state.replica->cluster.alone && machine_is_new(&n->machine);
+}
+
 /* Decides whether a starting member can stop waiting for the cluster version to rise. It is not
  * ready while it would refuse requests that it can serve a moment later. Once ready it stays ready;
  * otherwise all members would leave the load balancer when the last one is upgraded. */

@@ -199,6 +199,8 @@ uint64_t replica_last_index_at_startup(const struct node *n);
 /* True once this member no longer expects the leader to raise the cluster version. A newly started
  * member reports "not ready" until then. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
+/* True while a new server without peers writes its first version, which takes one disk sync. */
+bool replica_awaits_own_first_version(const struct node *n);
 /* True if this release can serve at that cluster version, or has passed it. */
 bool replica_supports_version(uint64_t version);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */

@@ -93,11 +93,21 @@ static void pause_accept(struct node *n, bool pause)
         loop_change(n->loop, n->state.serve->listeners.items[i]->fd, pause ? 0 : LOOP_READ);
 }
 
+void conn_resume_accepting(struct node *n)
+{
+    pause_accept(n, false);
+}
+
 void conn_accept(void *context, int listener, int events)
 {
     struct listener *l = context;
     struct node *n = l->node;
     CHECK(events != 0);
+    /* A script may wait only for the port. In the backlog, its request is not refused. */
+    if (replica_awaits_own_first_version(n)) {
+        pause_accept(n, true);
+        return;
+    }
     for (int i = 0; i < ACCEPT_PER_TURN; i++) {
         int fd = tcp_accept(listener);
         if (fd == -2)
@@ -211,7 +221,7 @@ void conn_mark_sensitive(struct conn *c)
 
 void conn_tick(struct node *n)
 {
-    pause_accept(n, false);
+    conn_resume_accepting(n);
     conn_close_all_with_invalid_mesh_certs(n);
     admit_check_unread_responses(n);
     admit_abort_slow_streams(n);

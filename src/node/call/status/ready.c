@@ -20,6 +20,7 @@ void ready_announce_once(struct node *n)
         !is_published(n))
         return;
     n->state.serve->told_ready = true;
+    conn_resume_accepting(n);
     slog(SLOG_INFO, "published local member to cluster through raft",
          "local-member-id=%llx name=%s client-urls=%s cluster-id=%llx",
          (unsigned long long)n->header.member_id, slog_quote(n->params.name),
