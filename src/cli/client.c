@@ -399,17 +399,21 @@ static bool trusts(const struct client *c, const char *endpoint)
                          : connection_trusts_endpoint(c->options, endpoint);
 }
 
-/* For a pending request that is safe to repeat. Waits briefly for input. If none arrives and the
- * member does not answer a probe either, moves to one that does, and returns true. */
+/* For a pending request that is safe to repeat. Waits briefly for input. If the member hangs up, or
+ * sends nothing and does not answer a probe either, moves to another, and returns true. */
 bool client_leave_silent_member(struct client *c)
 {
     const struct options *o = c->options;
-    struct pollfd input = { .fd = c->fd, .events = POLLIN };
+    struct pollfd input = { .fd = c->fd, .events = POLLIN | POLLRDHUP };
     const char *rest = c->untried;
     char one[TCP_ADDRESS_MAX];
-    if (!*rest || connection_is_pinned_to_member(o) || !send_all(c) || c->over ||
-        poll(&input, 1, endpoint_readiness_probe_timeout_ms(o)) != 0)
+    if (!*rest || connection_is_pinned_to_member(o))
         return false;
+    bool sent = send_all(c);
+    if (c->over)
+        return false;
+    if (!sent || poll(&input, 1, endpoint_readiness_probe_timeout_ms(o)) != 0)
+        return (!sent || input.revents & POLLRDHUP) && client_try_healthy_member(c, ERR_UNHEALTHY);
     memcpy(one, c->endpoint, sizeof(one));
     if (!endpoints_fail_over_if_unresponsive(o, &rest, one) || !trusts(c, one))
         return false;

@@ -17,6 +17,7 @@
 #include "io/file/token.h"
 #include "io/loop/loop.h"
 #include "io/tcp/tcp.h"
+#include "wire/text/text.h"
 
 enum { PASSWORD_MAX = 1024 };
 
@@ -46,6 +47,10 @@ static int from_file(const char *file, struct buf *out)
     bool ok = take_line(f, EOF, out);
     if (!input)
         fclose(f);
+    buf_consume(out, out->len - text_without_mark(buf_all(out)).len);
+    if (ok && text_marked_encoding(buf_all(out)))
+        return cli_error(EXIT_USAGE, "%s: this file is %s; save it as UTF-8", file,
+                         text_marked_encoding(buf_all(out)));
     return ok ? EXIT_DONE
               : cli_error(EXIT_USAGE,
                           "%s: there is no password in its first line; put the password there",

@@ -30,6 +30,17 @@ class SlowAtFirst(socketserver.BaseRequestHandler):
                     peers[ready].sendall(data)
 
 
+class HangsUp(socketserver.BaseRequestHandler):
+    """Relays probes of readiness to `server.port`, and hangs up on a command's requests."""
+
+    def handle(self):
+        request = self.request.recv(65536)
+        if request.startswith(b"GET "):
+            with socket.create_connection(("127.0.0.1", self.server.port)) as member:
+                member.sendall(request)
+                self.request.sendall(member.recv(65536))
+
+
 class Home(unittest.TestCase):
     def setUp(self):
         self.home = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
@@ -173,6 +184,13 @@ class TwoServers(Home):
         self.assertEqual(self.who("--context", "secure", CONTEXT="secure", USER="ann:pw"), "ann")
         self.cli("logout")
         self.assertEqual((self.who(), self.who(CONTEXT="plain")), (None, "ann"))
+
+    def test_a_password_file_from_windows(self):
+        words = ("--endpoint", self.plain.endpoint, "--user", "ann", "--password-file", "pw")
+        (self.home / "pw").write_text("pw\r\n", encoding="utf-8-sig")
+        self.assertEqual(self.who(*words), "ann")
+        (self.home / "pw").write_text("pw\r\n", encoding="utf-16")
+        self.assertIn("this file is UTF-16", self.cli("whoami", *words, status=2))
 
     def test_a_stored_login_does_not_silently_override_an_option(self):
         (self.home / "pw").write_text("pw\n")
@@ -420,6 +438,19 @@ class Members(Home):
         done = self.attempt("config", "set", "k", "1", ENDPOINT=both, TIMEOUT="4")
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertIn("does not answer; using " + node.endpoint, done.stderr)
+
+    def test_a_read_moves_on_when_its_member_hangs_up(self):
+        node = self.enterContext(Node())
+        self.cli("config", "set", "k", "7", ENDPOINT=node.endpoint)
+        self.cli("put", "k", "8", ENDPOINT=node.endpoint)
+        dying = self.enterContext(socketserver.ThreadingTCPServer(("127.0.0.1", 0), HangsUp))
+        dying.port = node.port
+        threading.Thread(target=dying.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(dying.shutdown)
+        both = "127.0.0.1:%d,%s" % (dying.server_address[1], node.endpoint)
+        self.assertEqual(self.cli("config", "get", "k", ENDPOINT=both), "7\n")
+        self.assertEqual(self.cli("get", "k", ENDPOINT=both), "k\n8\n")
+        self.assertIn("the connection broke", self.cli("put", "k", "9", ENDPOINT=both, status=3))
 
     def test_a_slow_member_is_not_left_for_one_without_a_leader(self):
         node = self.enterContext(Node())

@@ -11,6 +11,6 @@ class AgentVariablesTest(AgentTest):
         agent = self.agent(files=WEB, start=False)
         with mock.patch.dict(os.environ, CONFMAN_TOKEN_FILE=agent.write("token", "wrong")):
             agent.start(ready=False)
-        agent.write("token", self.root)
+        agent.write("token", f"\ufeff{self.root}\r\n")
         agent.wait_for_log("the agent is ready")
         self.assertEqual(len(agent.must("GET", "catalog/service/web", token=self.root)), 1)

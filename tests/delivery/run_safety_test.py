@@ -515,6 +515,12 @@ class RunWarningsTest(DiscoveryTest):
                                   "--service", "web", "--port", str(self.node.port))
         self.assertIn("permission", next(line for line in errors if "is not registered" in line))
 
+    @pytest.mark.check
+    def test_a_check_that_never_passes_is_reported(self):
+        errors = self.run_command("--drain", "0", "--service", "web", "--port",
+                                  str(self.node.port), "--check", "/missing")
+        self.assertIn("until its check passes: HTTP status 404", errors.readline())
+
     def test_options_that_need_a_service_are_refused(self):
         for option in "--tags", "--ns", "--drain":
             done = self.node.cli.expect(2, "run", "--prefix", "", option, "1", "--", "true")

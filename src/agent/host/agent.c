@@ -1,6 +1,5 @@
 /* Starts and stops `confman agent`, and handles its settings, signals and metrics. */
 #include "agent/host/host.h"
-#include <errno.h>
 #include <signal.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -9,6 +8,7 @@
 #include "base/format.h"
 #include "cli/endpoints.h"
 #include "io/file/file.h"
+#include "io/file/token.h"
 #include "io/process/process.h"
 
 enum {
@@ -119,13 +119,12 @@ static const char *read_token(struct agent *a, const char *name, struct arena *a
     if (!path)
         return consul_token_is_valid_header_value(*out) ? NULL
                                                         : "CONFMAN_TOKEN must hold one token";
-    if (!agent_read_file(path, arena, out))
-        return arena_format(arena, "--%s %s: %s", name, path, strerror(errno));
-    while (out->len && out->data[out->len - 1] <= ' ')
-        out->len--;
-    return out->len && consul_token_is_valid_header_value(*out)
-               ? NULL
-               : arena_format(arena, "--%s %s: the file must hold one token", name, path);
+    char token[TOKEN_FILE_MAX] = "";
+    const char *why = token_file_read(path, token);
+    *out = arena_copy(arena, span_text(token));
+    if (!why && !consul_token_is_valid_header_value(*out))
+        why = "it must hold one token";
+    return why ? arena_format(arena, "the token file %s: %s", path, why) : NULL;
 }
 
 static void keep_token(struct agent *a, struct span *kept, struct span token)

@@ -75,6 +75,7 @@ static void register_instance(struct service_registration *s)
     what.tags = option_text(s->o, "tags");
     what.zone = option_text(s->o, "zone");
     s->registered_ms = loop_clock_us() / 1000;
+    s->warned = false;
     if (confman_instance_open(s->client, &what, &s->instance, &e) != CONFMAN_OK)
         cli_error(EXIT_REFUSED, "run: the instance is not registered: %s", e.text);
 }
@@ -93,6 +94,15 @@ static void warn_if_unregistered(struct service_registration *s)
         cli_error(EXIT_DONE, "run: the instance is not registered; retrying: %s", e.text);
         s->warned = true;
     }
+}
+
+/* An instance is registered when its check first passes, so until then the server knows nothing. */
+static void warn_if_check_never_passed(struct service_registration *s, const char *why)
+{
+    if (s->warned || loop_clock_us() / 1000 - s->begun_ms <= UNREGISTERED_WARNING_MS)
+        return;
+    cli_error(EXIT_DONE, "run: the instance is not registered until its check passes: %s", why);
+    s->warned = true;
 }
 
 static void report_health(struct service_registration *s, enum confman_health health,
@@ -135,6 +145,8 @@ static void on_probe_done(void *context, enum confman_health health, const char 
         report_health(s, health, why);
     if (s->instance)
         warn_if_unregistered(s);
+    else if (!s->passed && bad)
+        warn_if_check_never_passed(s, why);
     evaluate_start(s, !bad);
     loop_timer_set(s->loop, &s->timer,
                    loop_clock_us() / 1000 + (bad ? UNHEALTHY_INTERVAL_MS : HEALTHY_INTERVAL_MS));

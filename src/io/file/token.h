@@ -1,4 +1,4 @@
-/* token: reads the file of CONFMAN_TOKEN_FILE, for the command line and libconfman. */
+/* token: reads the file of CONFMAN_TOKEN_FILE, for the command line, the agent and libconfman. */
 #pragma once
 
 enum { TOKEN_FILE_MAX = 16384 };

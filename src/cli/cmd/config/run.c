@@ -90,8 +90,8 @@ static const struct cli_option opt_port = {
 };
 static const struct cli_option opt_check = {
     "check", OPTION_TEXT, "/PATH|URL|exec:COMMAND",
-    .text = "with --service: a health check that must return 2xx or exit with 0 (default: a TCP "
-            "connection)"
+    .text = "with --service: a health check that must return 2xx, without a redirect, or exit with "
+            "0 (default: a TCP connection)"
 };
 static const struct cli_option opt_drain = {
     "drain", OPTION_SECONDS, "DURATION",
