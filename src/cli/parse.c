@@ -587,6 +587,13 @@ static bool is_off(const struct cli_option *option, const char *text)
     return !text || (option->type == OPTION_FLAG && strcmp(text, "false") == 0);
 }
 
+/* An ID means the same in every project, and no verb is changed by the absence of a project. */
+static bool is_harmless_project(const struct options *o, const char *name, const char *text)
+{
+    return strcmp(name, "project") == 0 &&
+           (!text[0] || space_separated_list_contains("draft rollout batch", o->of->name));
+}
+
 /* Refuses an option that this verb does not use: one of another verb of the command, or a global
  * one. A consent that the verb never asks for is harmless, and so is a dry run of a read. */
 static int check_undeclared(const struct options *o, const struct typed *t)
@@ -594,7 +601,7 @@ static int check_undeclared(const struct options *o, const struct typed *t)
     const char *name = t->synonym[0] ? t->synonym : t->option->name, *verb = title(o);
     if (is_off(t->option, t->text))
         return EXIT_DONE;
-    if (strcmp(name, "yes") == 0 ||
+    if (strcmp(name, "yes") == 0 || is_harmless_project(o, name, t->text) ||
         (o->verb->effect == VERB_READS &&
          space_separated_list_contains("dry-run force now confirm confirm-deletions", name)))
         return cli_error(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);

@@ -52,6 +52,13 @@ class Syntax(CommandTest):
         self.assertIn("config set does not support --own; nothing was done", done.stderr)
         self.assertEqual(self.cli("config", "list"), "")
 
+    def test_a_project_is_refused_only_where_it_could_matter(self):
+        self.cli("config", "set", "w", "1", "--draft")
+        draft = json.loads(self.cli("draft", "list", "--json"))["items"][0]["id"]
+        self.cli("draft", "reject", str(draft), "--project", "shop")
+        self.cli("put", "k", "v", "--project", "")
+        self.attempt("put", "k", "v", "--project", "shop", status=2)
+
     def test_an_option_that_is_always_on_cannot_be_switched_off(self):
         for line in ("audit --all-members=false",
                      f"import consul {self.node.endpoint} --to {self.node.endpoint} "
