@@ -65,6 +65,7 @@ class Draft(NamedTuple):
     epoch: int
     approvals: frozenset = frozenset()      # (user, life)
     state: str = "open"
+    scheduler: str | None = None
 
 
 class Rollout(NamedTuple):

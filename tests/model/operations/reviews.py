@@ -168,6 +168,7 @@ class Schedule(OnDraft):
 
     def model(self, m):
         draft = check_publication(m, self.who, self.of)
+        draft = draft._replace(scheduler=self.who)
         m.drafts[self.of] = draft._replace(state="scheduled")
         if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:
             m.doubts, m.refusals = m.refusals, []
