@@ -94,6 +94,28 @@ def test_a_child_inherits_the_switch_and_cannot_drop_its_own(node: Node) -> None
     assert gets(node, "b", "prod") is True
 
 
+def test_exchanging_the_values_of_variants_does_not_switch_on(node: Node) -> None:
+    put(node, "swap", dict(variants=dict(a=False, b=True), defaultVariant="a"))
+    flag(node, "disable swap")
+    put(node, "swap", stored(node, "swap") | dict(variants=dict(a=True, b=False)))
+    assert gets(node, "swap") is False
+
+
+def test_a_flag_near_the_size_limit_serves_its_off_variant(node: Node) -> None:
+    put(node, "many", dict(target_users=[str(10 ** 7 + i) for i in range(20000)]))
+    flag(node, "disable many")
+    assert gets(node, "many") is False
+
+
+def test_a_promotion_says_that_it_switches_off(node: Node) -> None:
+    put(node, "p", ON)
+    put(node, "p", ON, "staging")
+    flag(node, "disable p -e staging")
+    done = node.cli.expect(0, *"promote --flag p --from staging --to default --yes".split())
+    assert "switches it off" in done.stdout + done.stderr
+    assert gets(node, "p") is False
+
+
 def test_a_concurrent_write_does_not_undo_the_switch(node: Node) -> None:
     switch = [dict(op="switch_off", kind="flag", key="race")]
     with ThreadPoolExecutor(5) as pool:

@@ -18,7 +18,7 @@ NEEDS_RULE = dict(OFF, targeting={"if": [{"$ref": "vip"}, "on", "off"]})
 def flag(n):
     """Returns a flag that serves n, or one that is switched off if n is 0."""
     return {"variants": {"v0": 0, "v1": 1, "v2": 2, "v3": 3}, "defaultVariant": f"v{n}",
-            "state": "ENABLED" if n else "DISABLED"}
+            "state": "ENABLED" if n else "DISABLED", "metadata": {"offVariant": "v0"}}
 
 
 @confman_only

@@ -10,6 +10,7 @@ struct writing {
     struct buf *out;
     bool comma;
     bool merged; /* for the merged definition of a rollout */
+    bool stable; /* see flagset_plain_write_stable */
 };
 
 static void name_write(struct writing *w, struct span name)
@@ -155,8 +156,10 @@ const char *flagset_why_not_plain(const struct fval *def, struct flagset *s, enu
 /* Without a targeting key, a percentage fails but "fractional" does not. A merged definition marks
  * its percentages with a variable that is always null, so that confman's answer stays the same.
  * flagd's schema accepts an unknown $flagd variable only in the list form of "var". */
-static void share_write(const struct fval *def, bool merged, struct buf *out)
+static void share_write(const struct fval *def, const struct writing *w)
 {
+    struct buf *out = w->out;
+    bool merged = w->merged;
     static const struct fval off = { .type = FVAL_TEXT, .n = 3, .text = (const uint8_t *)"off" };
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
     const struct fval *variants = fval_find(def, SPAN("variants"));
@@ -166,7 +169,7 @@ static void share_write(const struct fval *def, bool merged, struct buf *out)
         buf_text(out, "null");
         return;
     }
-    if (percentage_of(def) == 100) { /* A split would need a targeting key. */
+    if (percentage_of(def) == 100 && !w->stable) { /* A split would need a targeting key. */
         buf_text(out, "{\"if\":[true,\"on\",null]}");
         return;
     }
@@ -189,21 +192,25 @@ static void share_write(const struct fval *def, bool merged, struct buf *out)
     buf_format(out, ",%d]]}%s", WHOLE - weight, merged ? "]}" : "");
 }
 
-static void shorthand_write(const struct fval *def, bool merged, struct buf *out)
+static void shorthand_write(const struct fval *def, const struct writing *w)
 {
+    struct buf *out = w->out;
     const struct fval_member *users = flagset_member(def, "target_users");
     if (for_all(def)) { /* A split would need a targeting key. */
         buf_text(out, "{\"if\":[true,\"on\",null]}");
         return;
     }
     if (!users) {
-        share_write(def, merged, out);
+        share_write(def, w);
         return;
     }
     buf_text(out, "{\"if\":[{\"in\":[{\"var\":\"targetingKey\"},");
-    flagset_write_users(&users->value, out);
+    if (w->stable)
+        buf_span(out, users->raw);
+    else
+        flagset_write_users(&users->value, out);
     buf_text(out, "]},\"on\",");
-    share_write(def, merged, out);
+    share_write(def, w);
     buf_text(out, "]}");
 }
 
@@ -225,7 +232,7 @@ static void targeting_write(const struct fval *def, struct writing *w)
     const struct fval_member *rule = flagset_member(def, "targeting");
     bool shorthand = is_short(def);
     bool ruled = rule && rule->value.type == FVAL_OBJECT && rule->value.n;
-    if (flagset_says_off(def) || !(ruled || shorthand))
+    if ((w->stable ? flagset_is_killed : flagset_says_off)(def) || !(ruled || shorthand))
         return;
     name_write(w, SPAN("targeting"));
     if (schedule) {
@@ -237,7 +244,7 @@ static void targeting_write(const struct fval *def, struct writing *w)
     if (ruled)
         buf_span(w->out, rule->raw);
     else
-        shorthand_write(def, w->merged, w->out);
+        shorthand_write(def, w);
     if (schedule)
         buf_text(w->out, ",null]}");
 }
@@ -262,7 +269,7 @@ static void metadata_write(const struct fval *def, struct writing *w)
     buf_u8(w->out, '}');
 }
 
-void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
+static void plain_write(const struct fval *def, struct writing w)
 {
     static const char *const same[] = { "state", "variants", "defaultVariant" };
     const struct fval *variants = fval_find(def, SPAN("variants"));
@@ -271,7 +278,7 @@ void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
     const char *const otherwise[] = { "\"ENABLED\"", "{\"on\":true,\"off\":false}",
                                       has_off ? "\"off\"" : "null" };
     bool shorthand = is_short(def);
-    struct writing w = { .out = out, .merged = merged };
+    struct buf *out = w.out;
     buf_u8(out, '{');
     for (int i = 0; i < 3; i++) {
         const struct fval_member *m = flagset_member(def, same[i]);
@@ -286,6 +293,16 @@ void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
     metadata_write(def, &w);
     targeting_write(def, &w);
     buf_u8(out, '}');
+}
+
+void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
+{
+    plain_write(def, (struct writing){ .out = out, .merged = merged });
+}
+
+void flagset_plain_write_stable(const struct fval *def, struct buf *out)
+{
+    plain_write(def, (struct writing){ .out = out, .stable = true });
 }
 
 static bool read_sayable(struct flagset *s, struct span text, enum flagset_hash hash,

@@ -79,6 +79,9 @@ bool flagset_may_split(const struct fval *v);
 bool flagset_is_killed(const struct fval *def);
 /* Writes a definition in flagd's form. `merged`: it becomes part of a rollout's definition. */
 void flagset_plain_write(const struct fval *def, bool merged, struct buf *out);
+/* The state machine parses this form, within the limits of a definition, when it switches a flag
+ * off. So not even its size may change. It matches no integer IDs, and is not for evaluation. */
+void flagset_plain_write_stable(const struct fval *def, struct buf *out);
 /* Writes the shared segments, and those of the others that are `used`. */
 void flagset_plain_write_shared(struct flagset *s, const bool *used, struct buf *out);
 /* Returns why flagd would not give the flag's results, or NULL. */

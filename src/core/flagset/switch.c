@@ -76,7 +76,7 @@ static bool read_plain(const struct fval *def, struct arena *arena, struct fval 
     char why[FLAG_WHY_MAX];
     struct buf b;
     buf_open(&b, arena->alloc);
-    flagset_plain_write(def, false, &b);
+    flagset_plain_write_stable(def, &b);
     return fval_read(arena_take(arena, &b), arena, plain, why) == ERR_OK;
 }
 
@@ -274,6 +274,7 @@ static struct span serve_off_variant(const struct fval *old, struct span next, s
     bool was_killed = old && flagset_is_killed(old);
     /* What an earlier release stored keeps its result when it is written again. */
     if (was_killed && has_same_field(old, &def, "defaultVariant") &&
+        has_same_field(old, &def, "variants") &&
         has_same_field(fval_find(old, SPAN("metadata")), metadata, FLAG_OFF_VARIANT))
         return next;
     /* A default of null asks for the default in the application's code. */

@@ -145,7 +145,7 @@ TEST(doctor_passes_only_what_it_checked)
     EXPECT(says("\"passed\":[\"quorum\",\"backups\","));
     reset();
     c.sinks_hidden = c.guards_hidden = true;
-    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\",\"rotations\"]"));
+    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\",\"rotations\",\"flags\"]"));
     reset();
     z->facts.loading = true;
     EXPECT(says(INCOMPLETE));
