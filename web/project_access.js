@@ -106,7 +106,7 @@ export function membersCard(project, changed) {
 const originsIn = (box) => box.value.split(/[\s,]+/).filter(Boolean);
 /** @type {(box: HTMLInputElement) => HTMLElement} */
 const originsField = (box) =>
-  field("Origins", box, "Each site's address with its scheme, separated by commas. Phones need none.");
+  field("Origins", box, "Addresses with their scheme, separated by commas. Phones need none.");
 
 /** @type {(key: import("./scope.js").Key) => string} */
 function useOf({ role, environment, origins = [] }) {
