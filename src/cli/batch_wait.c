@@ -82,7 +82,8 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
 {
     struct options patient = *o;
     patient.patient = true;
-    path_query(path, "wait", long_timeout || body.len > SMALL_BYTES ? "false" : NULL);
+    if (!span_starts(buf_all(path), SPAN("/v1/txn"))) /* A transaction never becomes a batch. */
+        path_query(path, "wait", long_timeout || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_write(&patient, path, body, false, out);
     if (status == EXIT_DONE && json_object_get(*out, "state"))
         return cli_poll_batch_until_finished(o, out);

@@ -168,7 +168,9 @@ class FilteredLists(unittest.TestCase):
                 ("GET", "/v1/export?environment=prod&format=json"),
                 ("GET", "/v1/diff?environment=prod&prefix=&from=2"),
                 ("GET", "/spring/shop./prod"),
-                ("POST", "/v1/flags/shop.1:explain?environment=prod", dict(definition=FLAG)),
+                ("POST", "/v1/flags/hidden:explain?environment=prod", dict(definition=FLAG)),
+                ("POST", "/v1/flags/shop.1:explain?environment=prod",
+                 dict(definition=dict(FLAG, prerequisites=[dict(flag="hidden", variant="on")]))),
                 ("POST", "/v1/import?environment=prod&format=json", {"shop.1": 1}),
                 ("POST", "/v1/rollback", dict(environment="prod", prefix="", revision=2))):
             self.assertEqual(self.ask("part", *request).status, 403, request)

@@ -142,8 +142,8 @@ class ChangeExecutionTest(DiscoveryTest):
         self.must("POST", rules, {"$evaluators": {"r": {"if": [True, "on"]}}, "flags": {"f": {
             "variants": {"on": True}, "defaultVariant": "on", "targeting": {"$ref": "r"}}}})
         for token, quoted in (ann, False), (self.root, True):
-            status, answer = self.call("POST", rules, {
-                "flags": {}, "$evaluators": {"other": {"if": [True, "on"]}}}, token)
+            status, answer = self.call("POST", "/v1/txn?environment=dev", [
+                {"kind": "flagset", "value": {"$evaluators": {"other": True}}}], token)
             self.assertGreaterEqual(status, 400)
             self.assertEqual("hidden" in str(answer), quoted, answer)
         deletes = [{"op": "delete", "key": "app/mine" + i} for i in "12"]

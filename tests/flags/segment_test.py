@@ -70,7 +70,9 @@ class ReviewTest(Case):
                               for plan in ("beta", "free")], [True, False])
 
         for who in ("developer", "owner"):
-            self.cli("segment set testers --users bob -e prod", who=who, status=1)
+            refusal = self.cli("segment set testers --users bob -e prod", who=who, status=1)
+            self.assertIn("testers in prod needs a draft", refusal)
+            self.assertNotIn("switch", refusal)
         self.cli("segment set testers --users bob,42 -e prod --draft")
         self.assertEqual(self.gets("cart", "prod", "ann", "bob"), [True, False])
         self.publish()
@@ -145,6 +147,12 @@ class NeedsTest(Case):
         self.assertIn(f"{self.name}.cart in dev (segment {self.name}.testers)", report)
         self.assertIn(f"{self.name}.cart in staging (flag {self.name}.base)", report)
 
+    def test_a_segment_is_no_prerequisite(self) -> None:
+        self.start("dev")
+        needs = [dict(flag=f"{self.name}.testers/segment", variant="on")]
+        self.assertIn("lacks", self.cli(
+            "flag set new -e dev", json.dumps(dict(enabled=True, prerequisites=needs)), status=1))
+
     def test_an_environment_keeps_the_parent_that_has_its_segment(self) -> None:
         self.root.put("environments/base", {})
         self.root.put("environments/child", dict(parent="base"))
@@ -188,6 +196,16 @@ class AccessTest(Case):
         self.assertEqual([x["name"] for x in app.get("flags")["flags"]], [f"{self.name}.cart"])
         self.assertEqual([x["key"] for x in app.post("/ofrep/v1/evaluate/flags", {})["flags"]],
                          [f"{self.name}.cart"])
+
+    def test_a_segment_goes_by_its_own_name(self) -> None:
+        self.start("dev")
+        event, = self.dev.get(f"timeline?name={self.name}.testers")["items"]
+        self.assertEqual([x["kind"] for x in event["changes"]], ["segment"])
+        self.assertEqual(self.cli("__complete segment get -e dev te"), "testers\n")
+        self.root.post("txn?environment=dev",
+                       [dict(kind="segment", key="early.s", value=dict(condition=True)),
+                        dict(kind="flag", key="early.f", value=uses("early.s"))])
+        self.assertEqual(self.root.put("projects/early?dry_run=true", {})["adopted"]["flags"], 1)
 
     def test_segments_are_listed_in_pages(self) -> None:
         for name in "abc":
@@ -243,6 +261,54 @@ class DeliveryTest(Case):
 
 
 class FileTest(Case):
+    def export(self, *words: str, who: str = "developer") -> dict:
+        """Returns the export of dev, which must leave nothing out for flagd."""
+        done = self.node.cli.run("flag", "export", "-e", "dev", "--project", self.name, *words,
+                                 token=self.team.tokens[who])
+        self.assertEqual((done.returncode, done.stderr), (0, ""))
+        return json.loads(done.stdout)
+
+    def test_segments_of_10000_users_are_set_exported_and_imported(self) -> None:
+        ids = [f"{i:020}" for i in range(10_000)]
+        for name in "ab":
+            self.cli(f"segment set {name} -e dev --users", ",".join(ids[:5000]),
+                     "--users", ",".join(ids[5000:]))
+            self.cli(f"flag set {name} -e dev --rule", "segment " + name)
+        file = self.export()
+        self.assertEqual(list(file["$evaluators"].values()), [users(*ids)] * 2)
+        self.cli("flag import - -e staging", stdin=json.dumps(file))
+        self.assertEqual(self.gets("b", "staging", ids[-1], "ann"), [True, False])
+        file["$evaluators"][f"{self.name}.a"] = users(*ids, *ids)
+        self.assertIn("256 KiB", self.cli("flag import - -e staging --force", status=1,
+                                          stdin=json.dumps(file)))
+
+    def test_only_a_segment_that_splits_needs_the_hash_of_flagd(self) -> None:
+        self.start("dev")
+        self.assertEqual(list(self.export()["flags"]), [f"{self.name}.cart"])
+        half = {"==": [dict(fractional=[["a", 1], ["b", 1]]), "a"]}
+        self.dev.post("txn?environment=dev", [
+            dict(kind="segment", key=f"{self.name}.testers", value=dict(condition=half))])
+        self.assertIn("another hash", self.cli("flag export -e dev"))
+        self.assertEqual(list(self.export("--bucketing", "flagd3")["flags"]), [f"{self.name}.cart"])
+
+    def test_an_export_has_the_shared_and_inherited_segments_that_its_flags_use(self) -> None:
+        base = f"{self.name}.base"
+        shared = dict(crew={"$ref": "pilots"}, pilots=users("ann"))
+        self.root.post("import?format=flags",
+                       {"flags": {}, "$evaluators": dict(shared, spare=True)})
+        self.team.publish(dict(kind="segment", key=base, environment="default",
+                               value=dict(condition=users("bob"))))
+        self.cli("flag set cart -e dev --rule", 'segment "crew"', "--rule", "segment base")
+        for who in ("viewer", "ci", "dev"):
+            file = self.export(who=who)
+            self.assertEqual(file["$evaluators"], {**shared, base: users("bob")})
+        self.cli("flag import - -e staging", stdin=json.dumps(file))
+        self.assertEqual(self.gets("cart", "staging", "ann", "bob", "eve"), [True, True, False])
+        self.assertEqual(self.dev.get(f"segments/{base}?environment=staging")["from"], "default")
+        file["$evaluators"]["pilots"] = users("eve")
+        self.assertIn("admin", self.cli("flag import - -e staging --force", status=1,
+                                        stdin=json.dumps(file)))
+
     def test_an_import_changes_no_flag_outside_its_file(self) -> None:
         self.start("dev")
         self.cli("segment set kept --users ann -e dev")

@@ -72,7 +72,7 @@ KINDS = dict(
     review=Selection(rest="GUARDS SCHEMAS"),
     schema=Selection(rest="SCHEMA"),
     environment=Selection(rest="ENVIRONMENTS ENVIRONMENT:GET", mcp="list_environments"),
-    flag=Selection(rest="FLAG.* OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
+    flag=Selection(rest="FLAG.* SEGMENTS? OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
     config=Selection(
         rest="CONFIG.* SINK_FEED HISTORY DIFF TXN ROLLBACK IMPORT EXPORT DOCUMENT SPRING DRAFTS? "
              "PROMOTE DIRECTORY WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
@@ -90,7 +90,7 @@ KINDS = dict(
 
 # These answer with what the caller may read, so an item is refused if the answer leaves it out.
 FILTERED = Selection(
-    rest="CONFIG_LIST FLAGS OFREP_ALL DRAFTS:GET SERVICES", grpc="Configs/List",
+    rest="CONFIG_LIST FLAGS SEGMENTS OFREP_ALL DRAFTS:GET SERVICES", grpc="Configs/List",
     flagd=".*/(ResolveAll|SyncFlags|FetchAllFlags)", mcp="find_.* list_(drafts|services)",
     consul="AGENT_(SERVICES|HEALTH_.*) CATALOG_(SERVICES?|NODE|NODE_SERVICES) HEALTH_SERVICE",
     eureka="APPS ANY_APP")
@@ -149,6 +149,10 @@ def on_the_project(one: Row) -> Action:
     return Action(one._replace(path=aimed(one.path), first=first), "project", verb)
 
 
+SEGMENT_SET = ("POST", "/v1/txn?" + E,
+               dict(changes=[dict(op="update", kind="segment", key="{t}", users=["v{n}"])]))
+PUBLIC_KEY = ("POST", "/v1/projects/{t}/keys", dict(role="public", environment=OPEN, name="web{n}"))
+
 ACTIONS = [
     *map(action_of, routes.ROWS),
     *(on_the_project(one) for one in routes.REST if one.path.startswith("/v1/projects/")),
@@ -157,6 +161,17 @@ ACTIONS = [
     # The table of roles tells these apart from other requests to the same routes.
     variant("flag", "switch_off", "TXN", "POST", "/v1/txn?" + E,
             dict(changes=[dict(op="switch_off", kind="flag", key="{t}")]), routes.FLAG_PUT),
+    variant("flag", "write", "TXN", *SEGMENT_SET),
+    variant("flag", "propose", "DRAFTS", "POST", "/v1/drafts?" + E, SEGMENT_SET[2]),
+    variant("flag", "read", "SEGMENT", "GET", "/v1/segments/{t}?" + E, None),
+    variant("flag", "read", "FLAG_EXPLAIN", "POST", "/v1/flags/{t}:explain?" + E,
+            dict(definition=dict(routes.FLAG, targeting={"if": [{"$ref": "{t}"}, "on", None]}))),
+    variant("flag", "write", "TXN", "POST", "/v1/txn?" + E,
+            dict(changes=[dict(op="update", kind="flag", key="{t}", public=True)]),
+            routes.FLAG_PUT),
+    variant("project", "manage", "PROJECT_KEYS", *PUBLIC_KEY),
+    variant("project", "manage", "PROJECT_KEYS", "POST", PUBLIC_KEY[1] + "?key=web{n}&action=set",
+            dict(origins=["https://shop.example"]), PUBLIC_KEY),
     variant("config", "write", "DRAFT", "POST", routes.ONE + ":publish", {}, routes.PROPOSE),
     variant("secret", "read", "CONFIG", "GET", "/v1/config/{project}.link?resolve=true&" + E, None),
     # No role reaches beyond its project through what is shared, a parent or a reference.

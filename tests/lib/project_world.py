@@ -14,8 +14,8 @@ from typing import Any, Iterator
 from lib import routes
 from lib.http_client import b64
 from lib.node import Node
-from lib.project_model import (A, APPS, B, CONFIG_KINDS, KINDS, OPEN, PLACES, REVIEWED, UNLISTED,
-                               Action, Place)
+from lib.project_model import (A, APPS, B, CONFIG_KINDS, KINDS, OPEN, PLACES, REVIEWED,
+                               SEGMENT_SET, UNLISTED, Action, Place)
 from lib.projects import MEMBERS, Team
 from lib.route_client import GRPC_PROTOCOLS, Answer, Client, GrpcCall, etcd_message, substitute
 from lib.route_setup import create_account, create_resources, create_users, placeholders_in
@@ -133,6 +133,7 @@ class World:
             put("config", *routes.CONFIG)
             put("config", *routes.PROPOSE[:2], dict(routes.PROPOSE[2], title="v{n}"))
             put("flag", *routes.FLAG_PUT[:2], dict(routes.FLAG, metadata=dict(a="v{n}")))
+            put("flag", *SEGMENT_SET)
             if place not in PLACES:
                 return
             put("secret", *routes.SECRET)

@@ -39,7 +39,7 @@ class NestedWorkTest(DiscoveryTest):
                 self.assertEqual("100,000 steps" not in str(answer), fits, answer)
 
     def test_hashing_for_prerequisites_counts_as_steps(self):
-        self.must("PUT", "/v1/flags/p", {"percentage": 100, "bucketing": "flagd3"})
+        self.must("PUT", "/v1/flags/p", {"percentage": 99.99, "bucketing": "flagd3"})
         for name in "ab":
             self.must("PUT", "/v1/flags/" + name, {
                 "enabled": True, "prerequisites": [{"flag": "p", "variant": "on"}] * 600})

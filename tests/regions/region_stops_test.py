@@ -173,6 +173,17 @@ def test_a_recovered_draft_keeps_a_flag_off(removed: bool) -> None:
         assert not is_on(us, "f")
 
 
+def test_recovery_offers_a_lost_segment() -> None:
+    with Federation(eu=1, us=1) as federation:
+        eu, us = joined(federation)
+        with two_homes(federation, True):
+            eu.cli("segment", "set", "testers", "--users", "ann")
+        recover(federation, eu)
+        draft, = us.get("drafts")["items"]
+        us.cli("draft", "publish", str(draft["id"]))
+        assert "ann" in us.cli("segment", "get", "testers")
+
+
 def test_recovery_drops_the_conflicts_of_merged_users() -> None:
     def set_password(region, user):
         region.do("POST", f"users/{user}?action=password", dict(password=region.name))

@@ -81,10 +81,6 @@ bool cli_is_directory(const char *path);
 int cli_roll_out_draft(const struct options *o, struct arena *arena);
 int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);
 int cli_run_flag_history_command(const struct options *o, struct arena *arena);
-/* Appends the segments of --environment to `items`. If `shared` is not NULL, *shared becomes an
- * object of the shared ones, or stays NULL if the user may not read them. */
-int cli_read_segments(const struct options *o, const char *prefix, bool own, int64_t revision,
-                      json_t *items, json_t **shared);
 int cli_run_flag_export_command(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);
 void cli_print_who_can(const struct json_t *answer);

@@ -119,6 +119,7 @@ static const struct source {
     { "project", "/v1/projects", "projects", "name" },
     { "config", "/v1/config?limit=200&prefix=", "items", "key" },
     { "flag", "/v1/flags", "flags", "name" },
+    { "segment", "/v1/segments", "segments", "name" },
     { "secret", "/v1/secrets?prefix=", "names", NULL },
     { "schema", "/v1/schemas", "items", "key" },
     { "guard", "/v1/guards", "items", "key" },
@@ -180,9 +181,10 @@ static bool resolve_connection(const struct typed *t, struct options *o)
 /* Returns the prefix that a short name of this kind lacks, or "". */
 static const char *project_stem(const struct typed *t, const char *project, const char *of)
 {
-    if (!project || !project[0] || !space_separated_list_contains("config schema flag", of))
+    bool dotted = space_separated_list_contains("flag segment", of);
+    if (!project || !project[0] || !(dotted || space_separated_list_contains("config schema", of)))
         return "";
-    const char *stem = arena_format(t->arena, "%s%c", project, strcmp(of, "flag") == 0 ? '.' : '/');
+    const char *stem = arena_format(t->arena, "%s%c", project, dotted ? '.' : '/');
     return span_starts(span_text(last(t)), span_text(stem)) ? "" : stem;
 }
 

@@ -13,6 +13,8 @@ static bool find_flag(struct validator *c, const struct kv_txn *txn, struct span
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     bool written, found = false;
+    if (segment_strip_suffix(&name))
+        return false;
     size_t n = environment_ancestry_after_txn_cached(links_of(c->callbacks), c->kv, txn,
                                                      environment, 0, c->scratch, chain);
     for (size_t i = 0; i < n && !found; i++)

@@ -41,42 +41,42 @@ bool flagset_may_split(const struct fval *v)
 }
 
 enum { REFS_MAX = 16 };
-enum { PORTABILITY_UNKNOWN, PORTABLE, NOT_PORTABLE };
+/* What a rule contains, itself or in its segments: an operator that flagd lacks, or a split. */
+enum { HAS_OURS = 1, HAS_SPLIT = 2, KNOWN = 4 };
 
-static bool is_ours(const struct fval *v, struct flagset *s, int refs);
+static unsigned traits_of(const struct fval *v, struct flagset *s, int refs);
 
 /* The result is cached for each rule and depth, because many paths can lead to one rule. */
-static bool shared_is_ours(struct flagset *s, struct span name, int refs)
+static unsigned traits_of_segment(struct flagset *s, struct span name, int refs)
 {
     long i = shared_rules_find(s->rules, name);
     if (i < 0 || refs == REFS_MAX)
-        return i >= 0;
+        return i < 0 ? 0 : HAS_OURS;
     if (!s->portability)
         s->portability = arena_zero(&s->arena, (size_t)s->shared.n * REFS_MAX);
     uint8_t *known = &s->portability[i * REFS_MAX + refs];
-    if (*known == PORTABILITY_UNKNOWN)
-        *known =
-            is_ours(&flagset_segment(s, (size_t)i)->value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
-    return *known == NOT_PORTABLE;
+    if (!*known)
+        *known = (uint8_t)(KNOWN | traits_of(&flagset_segment(s, (size_t)i)->value, s, refs + 1));
+    return *known;
 }
 
-/* Whether a rule has an operation that flagd's form does not know; shared ones are looked into. */
-static bool is_ours(const struct fval *v, struct flagset *s, int refs)
+static unsigned traits_of(const struct fval *v, struct flagset *s, int refs)
 {
     static const char *const ours[] = { "val", "exists", "??", "try", "throw", "version" };
+    unsigned traits = 0;
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (is_ours(&v->items[i], s, refs))
-            return true;
+        traits |= traits_of(&v->items[i], s, refs);
     if (v->type != FVAL_OBJECT || v->n != 1)
-        return false;
+        return traits;
+    const struct fval_member *op = v->members;
     for (size_t i = 0; i < sizeof(ours) / sizeof(ours[0]); i++)
-        if (span_is(v->members[0].name, ours[i]))
-            return true;
-    if (operator_is_since_0_4(v->members[0].name))
-        return true;
-    if (!span_is(v->members[0].name, "$ref"))
-        return is_ours(&v->members[0].value, s, refs);
-    return shared_is_ours(s, fval_span(&v->members[0].value), refs);
+        if (span_is(op->name, ours[i]))
+            return HAS_OURS;
+    if (operator_is_since_0_4(op->name))
+        return HAS_OURS;
+    if (span_is(op->name, "$ref"))
+        return traits_of_segment(s, fval_span(&op->value), refs);
+    return traits_of(&op->value, s, refs) | (span_is(op->name, "fractional") ? HAS_SPLIT : 0);
 }
 
 /* Whether who evaluates by himself deals users out as this flag does. */
@@ -135,10 +135,11 @@ const char *flagset_why_not_plain(const struct fval *def, struct flagset *s, enu
 {
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
     double share = percentage_of(def);
-    bool splits = (share > 0 && share < 100) || (targeting && flagset_may_split(targeting));
     if (flagset_says_off(def)) /* It is sent without its rules. */
         return NULL;
-    if (targeting && is_ours(targeting, s, 0))
+    unsigned traits = targeting ? traits_of(targeting, s, 0) : 0;
+    bool splits = (share > 0 && share < 100) || traits & HAS_SPLIT;
+    if (traits & HAS_OURS)
         return FLAGSET_OWN_OPERATOR;
     for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++) {
         const struct fval *v = fval_find(def, span_text(fields[i].name));
@@ -344,7 +345,8 @@ void flagset_plain_write_shared(struct flagset *s, const bool *used, struct buf 
     struct writing w = { .out = out };
     buf_u8(out, '{');
     for (uint32_t i = 0; i < shared->n; i++) {
-        if ((i >= s->n_shared && !used[i]) || shared_is_ours(s, shared->members[i].name, 0))
+        if ((i >= s->n_shared && !used[i]) ||
+            traits_of_segment(s, shared->members[i].name, 0) & HAS_OURS)
             continue;
         name_write(&w, shared->members[i].name);
         size_t start = out->len;

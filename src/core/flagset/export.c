@@ -94,20 +94,32 @@ static void put_shared_rules(struct exporter *e, const struct jdoc *stored)
         put_entry(e, rule, jdoc_member(plain, rule->name), FLAGSET_OWN_OPERATOR);
 }
 
+/* Each segment is parsed and compiled alone, because the limits do not apply to their total. */
+static void take_segments(struct flagset *s, const struct jdoc *rules)
+{
+    uint32_t n = rules ? rules->n : 0;
+    char unused[FLAG_WHY_MAX];
+    s->segments = ARENA_ARRAY(&s->arena, struct fval_member, n + 1);
+    for (uint32_t i = 0; i < n; i++) {
+        struct fval_member *m = &s->segments[s->n_shared];
+        m->name = rules->items[i].name;
+        m->raw = jdoc_serialize(&rules->items[i], &s->arena);
+        s->n_shared += fval_read(m->raw, &s->arena, &m->value, unused) == ERR_OK;
+    }
+    s->shared = (struct fval){ .type = FVAL_OBJECT, .n = s->n_shared, .members = s->segments };
+    s->rules = shared_rules_open(&s->shared, &s->arena);
+    shared_rules_pool_patterns(s->rules, 0);
+}
+
 void flagset_write_export(const struct jdoc *stored, enum flagset_hash hash, struct alloc *alloc,
                           struct buf *out)
 {
     const struct jdoc *flags = jdoc_get(stored, "flags"), *rules = jdoc_get(stored, "$evaluators");
     struct exporter e = { .hash = hash, .out = out };
-    char unused[FLAG_WHY_MAX];
     arena_open(&e.set.arena, alloc);
     arena_open(&e.scratch, alloc);
     buf_open(&e.sources, alloc);
-    if (!rules ||
-        fval_read(jdoc_serialize(rules, &e.set.arena), &e.set.arena, &e.set.shared, unused))
-        e.set.shared = (struct fval){ .type = FVAL_OBJECT };
-    e.set.n_shared = e.set.shared.n;
-    e.set.rules = shared_rules_open(&e.set.shared, &e.set.arena);
+    take_segments(&e.set, rules);
     buf_text(out, "{\"flags\":{");
     buf_text(&e.sources, "{\"flags\":{");
     size_t empty = e.sources.len;

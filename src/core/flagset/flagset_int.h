@@ -30,7 +30,7 @@ struct flagset {
     struct fval_member *segments; /* its members */
     uint32_t n_shared;            /* see flagset_count_shared */
     struct shared_rules *rules; /* the same, for compiling */
-    uint8_t *portability;       /* document.c caches here which shared rules flagd can evaluate */
+    uint8_t *portability;       /* document.c caches here what each segment asks of flagd */
     VEC(struct entry *) entries;
     bool over;             /* there are more than are here */
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */

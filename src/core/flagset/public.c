@@ -106,31 +106,22 @@ static void add_level(struct walk *w, size_t level, struct span prefix)
     arena_close(&keys);
 }
 
-static void add_rules(struct walk *w, const struct fval *v)
+static void add_rule(void *walk, struct span name)
 {
-    const struct fval *name = fval_find(v, SPAN("$ref"));
-    if (name)
-        add(w, fval_span(name), true);
-    for (uint32_t i = 0; v && v->type == FVAL_OBJECT && i < v->n; i++)
-        add_rules(w, &v->members[i].value);
-    for (uint32_t i = 0; v && v->type == FVAL_LIST && i < v->n; i++)
-        add_rules(w, &v->items[i]);
+    add(walk, name, true);
 }
 
 /* Adds what the flag or rule needs, and returns its text. */
 static struct span visit(struct walk *w, struct dependency d)
 {
     struct fval def;
-    if (d.is_rule) {
-        long i = shared_rules_find(flagset_shared_rules(w->set), d.name);
-        const struct fval_member *rule = i < 0 ? NULL : flagset_segment(w->set, (size_t)i);
-        add_rules(w, rule ? &rule->value : NULL);
-        return rule ? rule->raw : SPAN_NONE;
-    }
-    struct span text = flagset_definition(w->set, d.name);
-    if (!flagset_read(text, &w->scratch, &def))
+    long at = d.is_rule ? shared_rules_find(flagset_shared_rules(w->set), d.name) : -1;
+    struct span text = !d.is_rule ? flagset_definition(w->set, d.name)
+                       : at >= 0  ? flagset_segment(w->set, (size_t)at)->raw
+                                  : SPAN_NONE;
+    segment_visit_references(text, w->arena->alloc, add_rule, w);
+    if (d.is_rule || !flagset_read(text, &w->scratch, &def))
         return text;
-    add_rules(w, fval_find(&def, SPAN("targeting")));
     const struct fval *needs = fval_find(&def, SPAN("prerequisites"));
     for (uint32_t i = 0; needs && needs->type == FVAL_LIST && i < needs->n; i++) {
         const struct fval *flag = fval_find(&needs->items[i], SPAN("flag"));

@@ -109,7 +109,7 @@ void segment_visit_references(struct span json, struct alloc *alloc,
 
 /* ---- definitions ---- */
 
-const struct fval_member *segment_condition(struct span definition, struct arena *arena)
+static const struct fval_member *segment_condition(struct span definition, struct arena *arena)
 {
     struct fval all;
     return flagset_read(definition, arena, &all) ? flagset_member(&all, "condition") : NULL;

@@ -27,8 +27,6 @@ bool segment_is_key(struct span key);
 
 /* Returns what is wrong with a definition that is about to be written, or NULL. */
 const char *segment_validate(struct span definition, struct arena *arena);
-/* Returns the field "condition" of a definition, or NULL if it is damaged. */
-const struct fval_member *segment_condition(struct span definition, struct arena *arena);
 
 /* Returns a few words such as "2 users plus plan = pro". `project` is its owner, or empty. */
 const char *segment_audience(struct span definition, struct span project, struct arena *arena);

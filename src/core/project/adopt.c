@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "base/vec.h"
+#include "core/flagset/segment.h"
 #include "core/keys/keys.h"
 #include "core/project/plan.h"
 
@@ -29,6 +30,17 @@ static int64_t count_prefix(struct search *s, struct span prefix)
     return count_range(s, prefix, kv_prefix_end(prefix, s->arena));
 }
 
+static int64_t count_segments(struct search *s, struct span prefix)
+{
+    struct kv_range r = { .key = prefix, .range_end = kv_prefix_end(prefix, s->arena) };
+    struct kv_range_result found;
+    int64_t n = 0;
+    CHECK(kv_range(s->kv, &r, s->arena, &found) == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        n += segment_is_key(kv_key(found.items[i]));
+    return n;
+}
+
 /* Counts the project's configs or flags in all environments, listed or not. */
 static int64_t count_values(struct search *s, enum keys_prefix_id kind, struct span project)
 {
@@ -48,6 +60,8 @@ static int64_t count_values(struct search *s, enum keys_prefix_id kind, struct s
         if (here && !project_scope_find(s->scope, environment))
             s->unlisted = environment;
         n += here;
+        if (kind == KEYS_FLAG)
+            n -= count_segments(s, ARENA_JOIN(s->arena, folder, project, SPAN(".")));
         /* A raw write can have made a key without that slash, which sorts before other names. */
         r.key = span_starts(kv_key(found.items[0]), folder)
                     ? kv_prefix_end(folder, s->arena)

@@ -1,4 +1,5 @@
 /* Collects the newest changes from the stored key history and the journal; see timeline.h. */
+#include "core/config/change/segments.h"
 #include "core/timeline/timeline.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -237,7 +238,8 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
         out->scope = span_of(rest.data, len);
         out->name = span_from(rest, slash ? len + 1 : len);
     }
-    return span_starts(out->name, query->prefix) && wants_name(query, out->name) &&
+    return span_starts(out->name, query->prefix) &&
+           wants_name(query, s->row == KEYS_FLAG ? change_subject_of(key).name : out->name) &&
            is_in_project(out, query->project) &&
            (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }

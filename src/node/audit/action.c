@@ -1,5 +1,6 @@
 /* Works out which action a record stands for. The kinds of keys that a request writes name the
  * action in every API, and the route refines it where the keys cannot tell. */
+#include "core/config/change/segments.h"
 #include "node/audit/action.h"
 #include "api/rest/access/project.h"
 #include "api/rest/change/rollout.h"
@@ -93,8 +94,11 @@ void action_add_key(struct action *a, struct span key, struct span value, bool d
         return;
     }
     struct span name = span_from(key, keys_prefix(k->keys).len);
-    if (k->naming == IN_ENVIRONMENT)
-        environment = span_cut(&name, '/');
+    if (k->naming == IN_ENVIRONMENT) {
+        struct change_subject s = change_subject_of(key);
+        add_object(a, s.kind, s.name, s.environment, project_name_of(s.name));
+        return;
+    }
     struct span path = name;
     if (k->naming != PLAIN)
         project = k->naming == IN_NAMESPACE ? span_cut(&path, '/') : project_name_of(name);

@@ -51,7 +51,8 @@ static void check_flag(struct search *s, struct span definition)
     const struct fval *needs = fval_find(&all, SPAN("prerequisites"));
     for (uint32_t i = 0; needs && needs->type == FVAL_LIST && i < needs->n; i++) {
         const struct fval *other = fval_find(&needs->items[i], SPAN("flag"));
-        if (other && !has_key(&s->scope, fval_span(other)))
+        struct span name = other ? fval_span(other) : SPAN_NONE;
+        if (other && (segment_strip_suffix(&name) || !has_key(&s->scope, name)))
             note(s, "flag", fval_span(other));
     }
     segment_visit_references(definition, s->scope.arena->alloc, check_segment, s);

@@ -3,6 +3,7 @@
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/service.h"
 #include "base/text.h"
+#include "core/config/change/segments.h"
 #include "node/explain/explain.h"
 #include "node/explain/explain_int.h"
 #include "node/registry/registry.h"
@@ -21,6 +22,7 @@ struct target {
     int keys;          /* its row of keys.def, or -1 */
     struct span place; /* the environment or namespace */
     struct span name;  /* the rest; empty for the whole place */
+    bool is_segment;
 };
 
 static bool allows(const struct machine *m, struct span user, struct call_resource need)
@@ -49,6 +51,9 @@ static struct target target_of(struct call_resource need, struct arena *arena)
     t.keys = keys_find_reserved_prefix(t.name);
     if (t.keys < 0)
         return t;
+    struct change_subject s = change_subject_of(t.name);
+    if (s.environment.len)
+        return (struct target){ t.keys, s.environment, s.name, strcmp(s.kind, "segment") == 0 };
     t.name = span_from(t.name, keys_rows[t.keys].prefix.len);
     if (t.keys == KEYS_SEAL && t.name.len)
         t.name = span_from(t.name, 1);
@@ -191,8 +196,9 @@ static const char *advise_member(const struct denial *d, const struct target *t,
     if (may_propose(d, d->machine, t, need))
         return arena_format(d->arena, "%s, so changing %.*s in %.*s needs a draft%s", is,
                             SPAN_ARG(t->name), SPAN_ARG(t->place),
-                            t->keys == KEYS_FLAG ? "; an approver can switch it off without one"
-                                                 : "");
+                            t->keys == KEYS_FLAG && !t->is_segment
+                                ? "; an approver can switch it off without one"
+                                : "");
     if (role.kind > PROJECT_OWNER)
         return is;
     return arena_format(d->arena, "%s, and %s", is, advise_role(d, role.project, t, need));
@@ -230,7 +236,8 @@ static const char *explain_need(const struct denial *d, struct call_resource nee
     /* Naming the ancestor would tell a user without any access that the key exists there. */
     if (inherited && is_config_or_flag(&t) && !need.range_end.len) {
         struct call_resource own = need;
-        own.key = ARENA_JOIN(d->arena, keys_rows[t.keys].prefix, d->environment, SPAN("/"), t.name);
+        own.key = ARENA_JOIN(d->arena, keys_rows[t.keys].prefix, d->environment, SPAN("/"),
+                             span_from(need.key, keys_rows[t.keys].prefix.len + t.place.len + 1));
         const char *text = explain_need(d, own);
         if (text)
             return text;

@@ -1,5 +1,5 @@
-/* Decides what a recovery does with each conflict, and builds the drafts that offer lost configs
- * and flags for review.
+/* Decides what a recovery does with each conflict, and builds the drafts that offer lost configs,
+ * flags and segments for review.
  *
  * There is one draft for each author, environment and change log message, with the last lost value
  * of each key. Increments wait while a region is unreachable, and those of a bounded counter until
@@ -8,7 +8,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
-#include "core/config/config.h"
+#include "core/config/change/segments.h"
 #include "core/flagset/switch.h"
 #include "core/keys/keys.h"
 #include "node/routing/recover.h"
@@ -28,23 +28,6 @@ static bool is_same_json(const struct jdoc *a, const struct jdoc *b)
 {
     uint64_t steps = 0;
     return a && b ? jdoc_compare(a, b, &steps, UINT64_MAX) == 0 : a == b;
-}
-
-/* The parts of a config's or a flag's store key. `kind` is NULL for other keys. */
-struct subject {
-    const char *kind;
-    struct span environment, name;
-};
-
-static struct subject subject_of(struct span key)
-{
-    bool is_flag = span_starts(key, keys_prefix(KEYS_FLAG));
-    struct span prefix = keys_prefix(is_flag ? KEYS_FLAG : KEYS_CONFIG);
-    if (!span_starts(key, prefix))
-        return (struct subject){ 0 };
-    struct subject s = { .kind = is_flag ? "flag" : "config", .name = span_from(key, prefix.len) };
-    s.environment = span_cut(&s.name, '/');
-    return s;
 }
 
 /* ---- the plan ---- */
@@ -149,7 +132,7 @@ static enum lost_write_fate fate_of(const struct recovery *r, const struct machi
         return r->away || !is_lost_increment(w)    ? RECOVER_LEAVE
                : rule->type == REGION_TYPE_BOUNDED ? fate_of_bounded(r, w)
                                                    : RECOVER_ADD;
-    if (!subject_of(w->key).kind)
+    if (!change_subject_of(w->key).environment.len)
         return RECOVER_LEAVE;
     for (const struct lost_write *later = w + 1;
          later < r->writes + r->n_writes && span_equal(later->key, w->key); later++)
@@ -259,13 +242,13 @@ static bool belong_together(const struct lost_write *a, const struct lost_write 
 {
     return !a->alone && !b->alone && span_equal(loser(a, "region"), loser(b, "region")) &&
            span_equal(loser(a, "author"), loser(b, "author")) && span_equal(a->reason, b->reason) &&
-           span_equal(subject_of(a->key).environment, subject_of(b->key).environment);
+           span_equal(change_subject_of(a->key).environment, change_subject_of(b->key).environment);
 }
 
 static void write_change(struct jsonw *w, const struct lost_write *x)
 {
     const struct jdoc *value = x->value;
-    struct subject s = subject_of(x->key);
+    struct change_subject s = change_subject_of(x->key);
     jsonw_object(w);
     jsonw_put_string(w, "op", value ? "set" : "delete");
     jsonw_put_string(w, "kind", s.kind);
@@ -294,7 +277,7 @@ struct span recovery_next_draft(struct recovery *r, struct arena *arena, const c
     struct span author = loser(r->batch[0], "author"), reason = r->batch[0]->reason;
     buf_open(&text, arena->alloc);
     buf_text(&text, "/v1/drafts?environment=");
-    percent_encode(subject_of(r->batch[0]->key).environment, "", &text);
+    percent_encode(change_subject_of(r->batch[0]->key).environment, "", &text);
     *target = arena_take_text(arena, &text);
     buf_open(&text, arena->alloc);
     jsonw_open(&w, &text);

@@ -1,7 +1,7 @@
 /* Writes the diff of two values, and the kind and name of a key, as JSON. */
 #include "api/rest/change/change.h"
+#include "core/config/change/segments.h"
 #include "core/diff/diff.h"
-#include "core/flagset/segment.h"
 
 /* Parses the old or new value of a change. Returns NULL if the JSON parser rejects it. */
 static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
@@ -85,29 +85,17 @@ void change_encode_diff_json(struct jsonw *w, const struct change_side *from,
 static const struct {
     enum keys_prefix_id keys;
     const char *kind;
-    bool environment; /* true if keys of this kind have the form ENVIRONMENT/NAME */
-} kinds[] = { { KEYS_CONFIG, "config", true },
-              { KEYS_FLAG, "flag", true },
-              { KEYS_FLAGSET, "flagset", false },
-              { KEYS_SCHEMA, "schema", false },
-              { KEYS_ENV, "environment", false } };
+} kinds[] = { { KEYS_FLAGSET, "flagset" }, { KEYS_SCHEMA, "schema" }, { KEYS_ENV, "environment" } };
 
 void change_encode_key_json_fields(struct jsonw *w, struct span key)
 {
-    const char *kind = "key";
-    struct span rest = key, environment = SPAN_NONE;
-    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
-        if (!span_starts(key, keys_prefix(kinds[i].keys)))
-            continue;
-        kind = kinds[i].kind;
-        rest = span_from(key, keys_prefix(kinds[i].keys).len);
-        const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
-        if (kinds[i].environment && slash) {
-            environment = span_of(rest.data, (size_t)(slash - rest.data));
-            rest = span_from(rest, environment.len + 1);
+    struct change_subject s = change_subject_of(key);
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
+        if (span_starts(key, keys_prefix(kinds[i].keys))) {
+            s.kind = kinds[i].kind;
+            s.name = span_from(key, keys_prefix(kinds[i].keys).len);
         }
-    }
-    jsonw_put_string(w, "kind", segment_key_split(key, &environment, &rest) ? "segment" : kind);
-    jsonw_put_text_if_set(w, "environment", environment);
-    jsonw_put_text(w, "key", rest);
+    jsonw_put_string(w, "kind", s.kind);
+    jsonw_put_text_if_set(w, "environment", s.environment);
+    jsonw_put_text(w, "key", s.name);
 }

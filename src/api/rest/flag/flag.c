@@ -82,7 +82,7 @@ static bool take_read_parameter(struct asking *a, struct span name, struct span 
         f->prefix = value;
     else if (span_is(name, "usage") && flags)
         f->wants_usage = yes;
-    else if (span_is(name, "rules") && flags)
+    else if (span_is(name, "rules") && lists)
         f->rules = yes;
     else if (span_is(name, "history") && !lists)
         f->history = yes;
@@ -190,7 +190,7 @@ static enum err read_environment(struct asking *a)
     if (e == ERR_OK && f->revision && f->ask == FLAG_GET && !f->history)
         e = http_refuse(a->detail, ERR_BAD_REQUEST, "revision needs history=true");
     /* The permission to read all flags is what entitles to the shared rules. */
-    if (e == ERR_OK && f->rules && (f->prefix.len || f->after.len))
+    if (e == ERR_OK && f->rules && !f->segments && (f->prefix.len || f->after.len))
         e = http_refuse(a->detail, ERR_BAD_REQUEST, "rules=true excludes prefix and after");
     return e;
 }
@@ -838,7 +838,8 @@ static bool may_read_shared_rules(const struct answering *a)
 {
     for (size_t i = 0; (a->call->filter || a->flag->prefix.len) && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
-        if (kv_get(a->kv, key, 0) && !config_caller_may_read(a->call->world, key))
+        if ((a->flag->revision || kv_get(a->kv, key, 0)) &&
+            !config_caller_may_read(a->call->world, key))
             return false;
     }
     return true;
@@ -940,7 +941,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
                   (!a->flag->prefix.len || a->flag->narrowed || a->flag->segments) &&
                   !a->flag->revision;
     enum err e = ERR_OK;
-    if (a->flag->rules && !a->call->filter) {
+    if (a->flag->rules && !a->flag->after.len && may_read_shared_rules(a)) {
         e = rules_write(a, w);
     } else if (merged && may_read_shared_rules(a)) {
         open_answering(a);

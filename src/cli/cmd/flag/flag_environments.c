@@ -10,24 +10,34 @@
 #include "cli/output.h"
 #include "cli/table.h"
 
-int flag_read_all(const struct options *o, const char *environment, const char *query, json_t *out)
+int flag_read_pages(const struct options *o, struct buf *path, const char *field, json_t *out,
+                    json_t **first)
 {
     json_t *page = NULL;
+    size_t len = path->len;
     int status;
     do {
-        struct buf path;
-        buf_open(&path, &cli_heap);
-        buf_format(&path, "/v1/flags%s", query);
-        path_query(&path, "environment", environment);
-        path_query(&path, "prefix", o->args[1]);
-        path_query(&path, "after", json_string_value(json_object_get(page, "next")));
+        path->len = len;
+        path_query(path, "after", json_string_value(json_object_get(page, "next")));
         json_decref(page);
-        status = door_read(o, "GET", &path, SPAN_NONE, &page);
-        buf_close(&path);
-        json_array_extend(out, json_object_get(page, "flags"));
+        status = door_read(o, "GET", path, SPAN_NONE, &page);
+        json_array_extend(out, json_object_get(page, field));
+        if (first && !*first)
+            *first = json_incref(page);
     } while (status == EXIT_DONE && json_object_get(page, "next"));
     json_decref(page);
+    buf_close(path);
     return status;
+}
+
+int flag_read_all(const struct options *o, const char *environment, const char *query, json_t *out)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/flags%s", query);
+    path_query(&path, "environment", environment);
+    path_query(&path, "prefix", o->args[1]);
+    return flag_read_pages(o, &path, "flags", out, NULL);
 }
 
 int flag_send_changes(const struct options *o, json_t *changes)
@@ -36,11 +46,14 @@ int flag_send_changes(const struct options *o, json_t *changes)
     json_t *request =
         json_pack("{s:O,s:s*}", "changes", changes, "change_log", option_text(o, "change-log"));
     if (!request)
-        return cli_error(EXIT_USAGE, "flag: --change-log is not UTF-8");
+        return cli_error(EXIT_USAGE, "%s: --change-log is not UTF-8", o->of->name);
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);
     buf_text(&path, "/v1/txn");
-    path_query(&path, "environment", jsonr_get_string(json_array_get(changes, 0), "environment"));
+    const json_t *first = json_object_get(json_array_get(changes, 0), "environment");
+    path_query(&path, "environment",
+               first ? json_string_value(first) : option_text(o, "environment"));
+    path_query(&path, "dry_run", o->dry_run ? "true" : NULL);
     path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
     jsonr_write_lossless(request, &body);
     json_decref(request);

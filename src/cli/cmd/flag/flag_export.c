@@ -1,10 +1,10 @@
 /* `confman flag export`: writes an environment's flags as a file for flagd and `flag import`. */
-#include "cli/cmd/cmd.h"
-#include "cli/door.h"
+#include "cli/cmd/flag/flag_int.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
 #include "core/flagset/export.h"
+#include "core/flagset/segment.h"
 
 /* Fetches one page of flags. It requests the stable definitions, not those that a rollout has
  * staged. */
@@ -17,7 +17,6 @@ static int read_page(const struct options *o, const char *after, int64_t revisio
     path_query(&path, "prefix", o->n_args > 1 ? o->args[1] : NULL);
     path_query(&path, "own", option_flag(o, "inherited") ? NULL : "true");
     path_query(&path, "after", after);
-    path_query(&path, "rules", after || (o->n_args > 1 && o->args[1][0]) ? NULL : "true");
     path_number(&path, "revision", revision);
     int status = door_read(o, "GET", &path, SPAN_NONE, out);
     buf_close(&path);
@@ -27,14 +26,10 @@ static int read_page(const struct options *o, const char *after, int64_t revisio
     return status;
 }
 
-static int add_page(const json_t *page, json_t *flags, json_t *rules)
+static int add_page(const json_t *page, json_t *flags)
 {
     json_t *item;
     size_t i;
-    json_array_foreach(json_object_get(page, "rules"), i, item)
-    {
-        json_object_update_missing(rules, json_object_get(item, "$evaluators"));
-    }
     json_array_foreach(json_object_get(page, "flags"), i, item)
     {
         json_t *definition = json_object_get(item, "definition");
@@ -47,19 +42,65 @@ static int add_page(const json_t *page, json_t *flags, json_t *rules)
     return EXIT_DONE;
 }
 
-/* Adds the segments that belong to projects. The shared ones take precedence. */
-static int add_segments(const struct options *o, int64_t revision, json_t *rules)
+struct segments {
+    json_t *readable, *exported; /* {name: condition} */
+    struct arena *arena;
+};
+
+static void add_segment(void *context, struct span name);
+
+static void add_used_by(struct segments *s, const json_t *json)
 {
-    json_t *items = json_array(), *item;
+    struct buf text;
+    buf_open(&text, &cli_heap);
+    jsonr_write_lossless(json, &text);
+    segment_visit_references(buf_all(&text), &cli_heap, add_segment, s);
+    buf_close(&text);
+}
+
+static void add_segment(void *context, struct span name)
+{
+    struct segments *s = context;
+    const char *key = arena_text(s->arena, name);
+    json_t *condition = json_object_get(s->readable, key);
+    if (!json_object_get(s->exported, key) && json_object_set(s->exported, key, condition) == 0)
+        add_used_by(s, condition);
+}
+
+/* Adds the segments that the prefix and --inherited select, and all others that the flags use. */
+static int add_segments(const struct options *o, int64_t revision, const json_t *flags,
+                        json_t *rules, struct arena *arena)
+{
+    struct segments s = { json_object(), rules, arena };
+    struct span prefix = span_text(o->n_args > 1 ? o->args[1] : "");
+    bool inherited = option_flag(o, "inherited");
+    json_t *items = json_array(), *first = NULL, *item;
+    struct buf path;
     size_t i;
-    int status = cli_read_segments(o, o->n_args > 1 ? o->args[1] : NULL,
-                                   !option_flag(o, "inherited"), revision, items, NULL);
-    json_array_foreach(items, i, item)
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/segments?rules=true");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_number(&path, "revision", revision);
+    int status = flag_read_pages(o, &path, "segments", items, &first);
+    json_array_foreach(json_object_get(first, "rules"), i, item)
     {
-        if (!json_object_get(rules, jsonr_get_string(item, "name")))
-            json_object_set(rules, jsonr_get_string(item, "name"),
-                            json_object_get(json_object_get(item, "definition"), "condition"));
+        json_object_update_missing(s.readable, json_object_get(item, "$evaluators"));
+        if (!prefix.len && (inherited || !i))
+            json_object_update_missing(rules, json_object_get(item, "$evaluators"));
     }
+    json_array_foreach(items, i, item) /* A shared segment of the same name takes precedence. */
+    {
+        const char *name = jsonr_get_string(item, "name");
+        if (!json_object_get(s.readable, name))
+            json_object_set(s.readable, name,
+                            json_object_get(json_object_get(item, "definition"), "condition"));
+        if (span_starts(span_text(name), prefix) && (inherited || !json_object_get(item, "from")))
+            add_segment(&s, span_text(name));
+    }
+    add_used_by(&s, rules);
+    add_used_by(&s, flags);
+    json_decref(s.readable);
+    json_decref(first);
     json_decref(items);
     return status;
 }
@@ -120,14 +161,14 @@ int cli_run_flag_export_command(const struct options *o, struct arena *arena)
     do {
         status = read_page(o, after, revision, &page);
         if (status == EXIT_DONE)
-            status = add_page(page, flags, rules);
+            status = add_page(page, flags);
         if (!revision) /* Read all later pages at the first page's revision. */
             revision = jsonr_get_integer(page, "revision");
         after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
         json_decref(page);
     } while (status == EXIT_DONE && after[0]);
     if (status == EXIT_DONE)
-        status = add_segments(o, revision, rules);
+        status = add_segments(o, revision, flags, rules, arena);
     if (json_object_size(rules))
         json_object_set(file, "$evaluators", rules);
     if (status == EXIT_DONE)

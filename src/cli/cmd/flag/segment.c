@@ -1,37 +1,12 @@
 /* `confman segment`: manages the groups of users that flags refer to. */
 #include <string.h>
 #include "cli/changes.h"
-#include "cli/cmd/cmd.h"
+#include "cli/cmd/flag/flag_int.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "cli/request.h"
 #include "cli/table.h"
 #include "wire/http/http.h"
-
-int cli_read_segments(const struct options *o, const char *prefix, bool own, int64_t revision,
-                      json_t *items, json_t **shared)
-{
-    json_t *page = NULL;
-    int status;
-    do {
-        struct buf path;
-        buf_open(&path, &cli_heap);
-        buf_text(&path, "/v1/segments");
-        path_query(&path, "environment", option_text(o, "environment"));
-        path_query(&path, "prefix", prefix);
-        path_query(&path, "own", own ? "true" : NULL);
-        path_query(&path, "after", json_string_value(json_object_get(page, "next")));
-        path_number(&path, "revision", revision);
-        json_decref(page);
-        status = door_read(o, "GET", &path, SPAN_NONE, &page);
-        buf_close(&path);
-        json_array_extend(items, json_object_get(page, "segments"));
-        if (shared && !*shared)
-            *shared = json_incref(json_object_get(page, "shared"));
-    } while (status == EXIT_DONE && json_object_get(page, "next"));
-    json_decref(page);
-    return status;
-}
 
 static int run_list(const struct options *o, struct arena *arena)
 {
@@ -43,9 +18,15 @@ static int run_list(const struct options *o, struct arena *arena)
         { "FROM", "\t(from %s)", .field = "from", .optional = true },
         { 0 },
     };
-    json_t *items = json_array(), *all = json_pack("{s:o}", "segments", items), *shared = NULL;
-    int status = cli_read_segments(o, o->args[1], option_flag(o, "own"), 0, items, &shared);
-    (void)arena;
+    json_t *items = json_array(), *all = json_pack("{s:o}", "segments", items), *first = NULL;
+    struct buf path;
+    buf_open(&path, arena->alloc);
+    buf_text(&path, "/v1/segments");
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "prefix", o->args[1]);
+    path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
+    int status = flag_read_pages(o, &path, "segments", items, &first);
+    json_t *shared = json_object_get(first, "shared");
     if (status == EXIT_DONE && o->json) {
         json_object_set(all, "shared", shared);
         door_print(all, false);
@@ -56,7 +37,7 @@ static int run_list(const struct options *o, struct arena *arena)
                                                    "audience", "(shared by all projects)"));
         table_print(columns, NULL, items, NULL);
     }
-    json_decref(shared);
+    json_decref(first);
     json_decref(all);
     return status;
 }
@@ -73,54 +54,42 @@ static int run_get(const struct options *o, struct arena *arena)
 
 /* ---- writing ---- */
 
-/* Writes a field with the values of an option that can be repeated, or an empty one for `none`. */
-static void put_list(const struct options *o, struct jsonw *w, const char *field,
-                     const char *option, const char *none, char separator)
+/* Sets a field to the values of an option that can be repeated, or to an empty list for `none`.
+ * Returns false if a value is not UTF-8. */
+static bool put_list(const struct options *o, json_t *change, const char *field, const char *option,
+                     const char *none, char separator)
 {
     const struct option_list *given = option_list(o, option);
-    if (!given->n && !option_flag(o, none))
-        return;
-    jsonw_put_array(w, field);
+    int failed = 0;
+    if (given->n || option_flag(o, none))
+        json_object_set_new(change, field, json_array());
     for (int i = 0; i < given->n; i++) {
         struct span rest = span_text(given->items[i]);
-        do
-            jsonw_text(w, http_trim(span_cut(&rest, separator)));
-        while (rest.len);
+        do {
+            struct span one = http_trim(span_cut(&rest, separator));
+            failed |= json_array_append_new(json_object_get(change, field),
+                                            json_stringn((const char *)one.data, one.len));
+        } while (rest.len);
     }
-    jsonw_array_end(w);
+    return !failed;
 }
 
 static int run_change(const struct options *o, struct arena *arena)
 {
-    bool deletes = strcmp(o->args[0], "delete") == 0;
-    struct buf path, body;
-    struct jsonw w;
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
-    buf_text(&path, "/v1/txn");
-    path_query(&path, "environment", option_text(o, "environment"));
-    path_query(&path, "force", option_flag_if_declared(o, "force") ? "true" : NULL);
-    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
-    jsonw_open(&w, &body);
-    jsonw_object(&w);
-    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
-    jsonw_put_array(&w, "changes");
-    jsonw_object(&w);
-    jsonw_put_string(&w, "op", deletes ? "delete" : "update");
-    jsonw_put_string(&w, "kind", "segment");
-    jsonw_put_string(&w, "key", o->args[1]);
-    if (!deletes) {
-        put_list(o, &w, "users", "users", "no-users", ',');
-        put_list(o, &w, "rules", "rule", "no-rules", 0);
-        if (option_given(o, "description"))
-            jsonw_put_string(&w, "description", option_text_or(o, "description", ""));
-    }
-    jsonw_object_end(&w);
-    jsonw_array_end(&w);
-    jsonw_object_end(&w);
-    int status = cli_run_bulk_write(o, &path, buf_all(&body));
-    buf_close(&path);
-    buf_close(&body);
+    bool sets = strcmp(o->args[0], "set") == 0;
+    json_t *changes = json_pack("[{s:s,s:s,s:s}]", "op", sets ? "update" : "delete", "kind",
+                                "segment", "key", o->args[1]);
+    json_t *change = json_array_get(changes, 0);
+    bool valid = change != NULL;
+    (void)arena;
+    if (sets && option_given(o, "description"))
+        valid = !json_object_set_new(change, "description",
+                                     json_string(option_text_or(o, "description", "")));
+    valid = valid && (!sets || (put_list(o, change, "users", "users", "no-users", ',') &&
+                                put_list(o, change, "rules", "rule", "no-rules", 0)));
+    int status = valid ? flag_send_changes(o, changes)
+                       : cli_error(EXIT_USAGE, "segment: the name and the options must be UTF-8");
+    json_decref(changes);
     return status;
 }
 

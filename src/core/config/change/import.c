@@ -95,14 +95,6 @@ void import_keep_type(struct change_set *c, const struct kv *kv, struct change *
         change_set_add_error(c, ERR_TYPE_CHANGE, change->pointer, refusal);
 }
 
-static struct span pointer_of(const struct importer *i, const struct jdoc *v)
-{
-    struct buf b;
-    buf_open(&b, i->arena->alloc);
-    jdoc_pointer(v, &b);
-    return arena_take(i->arena, &b);
-}
-
 /* Replaces "${" with "$${" in an imported binary value. If the value is valid UTF-8, the server
  * would otherwise resolve that text as a reference. The file parser does this escaping for strings,
  * but could not do it for this value, which was still in base64. */
@@ -133,7 +125,7 @@ static void import_value(struct importer *i, const struct jdoc *v)
      * use, because every value nested under that name gets its own copy of it. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
-    x->pointer = pointer_of(i, v);
+    x->pointer = import_pointer_of(v, i->arena);
     if (!detail && config_value_from_json(value, bytes ? &of_bytes : NULL, i->arena, &x->value,
                                           &x->type, &at, &detail))
         detail = NULL;
@@ -177,33 +169,11 @@ static void import_flag(struct importer *i, const struct jdoc *v, struct arena *
 {
     struct change *x = change_set_add_item(i->c, i->arena);
     const char *detail = flag_name_validation_error(v->name);
-    x->pointer = pointer_of(i, v);
+    x->pointer = import_pointer_of(v, i->arena);
     x->key = flag_build_store_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
     if (!detail)
         detail = change_parse_feature_flag_definition(v->name, v, scratch, x);
     x->value = arena_copy(i->arena, x->value);
-    if (detail)
-        change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
-                             arena_text(i->arena, span_text(detail)));
-}
-
-static void import_shared_rules(struct importer *i, const struct jdoc *v, struct arena *scratch)
-{
-    struct change *x = change_set_add_item(i->c, i->arena);
-    struct jsonw w;
-    struct buf b;
-    buf_open(&b, scratch->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_key(&w, v->name);
-    config_write_jdoc_as_json(&w, v);
-    jsonw_object_end(&w);
-    *x = (struct change){ .key = flag_build_store_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE,
-                                                      i->arena),
-                          .pointer = pointer_of(i, v),
-                          .value = arena_take(i->arena, &b),
-                          .type = KV_JSON };
-    const char *detail = flagset_validate_shared_rules(x->value, scratch);
     if (detail)
         change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
                              arena_text(i->arena, span_text(detail)));
@@ -214,7 +184,7 @@ static void import_flags(struct importer *i)
     const struct jdoc *file = i->m->document, *flags = jdoc_member(file, SPAN("flags"));
     const struct jdoc *shared = jdoc_member(file, SPAN("$evaluators"));
     struct arena scratch;
-    if (!jdoc_is(flags, JDOC_OBJECT) || file->n != 1 + (shared != NULL)) {
+    if (!jdoc_is(flags, JDOC_OBJECT) || file->n != 1U + jdoc_is(shared, JDOC_OBJECT)) {
         change_set_add_error(
             i->c, ERR_BAD_REQUEST, SPAN_NONE,
             "must be {\"flags\": {name: definition}, \"$evaluators\": {name: rule}}");
@@ -225,8 +195,9 @@ static void import_flags(struct importer *i)
         import_flag(i, &flags->items[k], &scratch);
         arena_reset(&scratch);
     }
-    if (shared)
-        import_shared_rules(i, shared, &scratch);
+    if (shared) /* import_plan_segments replaces this change. */
+        *change_set_add_item(i->c, i->arena) =
+            (struct change){ .key = flagset_shared_key(i->arena, i->c->environment) };
     arena_close(&scratch);
 }
 

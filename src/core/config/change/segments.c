@@ -5,13 +5,25 @@
 #include "core/flagset/segment.h"
 #include "core/project/project.h"
 
-static const struct fval *evaluators_of(struct span json, struct arena *arena)
+struct change_subject change_subject_of(struct span key)
+{
+    struct change_subject s;
+    enum reference_kind kind;
+    if (!link_parse_store_key(key, &kind, &s.environment, &s.name) || kind == LINK_RULE)
+        return (struct change_subject){ .kind = "key", .name = key };
+    s.kind = kind == LINK_CONFIG ? "config" : segment_strip_suffix(&s.name) ? "segment" : "flag";
+    return s;
+}
+
+/* Returns a field of a stored JSON object, or NULL. `v` may be NULL. */
+static const struct fval_member *field_of(const struct kv_version *v, const char *name,
+                                          struct arena *arena)
 {
     struct fval all;
     char why[FLAG_WHY_MAX];
-    const struct fval *rules =
-        fval_read(json, arena, &all, why) == ERR_OK ? fval_find(&all, SPAN("$evaluators")) : NULL;
-    return rules && rules->type == FVAL_OBJECT ? rules : NULL;
+    return v && fval_read(kv_value(v), arena, &all, why) == ERR_OK
+               ? fval_find_member(&all, span_text(name))
+               : NULL;
 }
 
 void segment_scope_open(struct segment_scope *s, const struct kv *kv, struct span environment,
@@ -21,7 +33,8 @@ void segment_scope_open(struct segment_scope *s, const struct kv *kv, struct spa
     s->n_levels = environment_load_current_ancestry(kv, environment, arena, s->chain);
     for (size_t i = 0; i < s->n_levels; i++) {
         s->stored[i] = kv_get(kv, flagset_shared_key(arena, s->chain[i]), 0);
-        s->shared[i] = s->stored[i] ? evaluators_of(kv_value(s->stored[i]), arena) : NULL;
+        const struct fval_member *m = field_of(s->stored[i], "$evaluators", arena);
+        s->shared[i] = m && m->value.type == FVAL_OBJECT ? &m->value : NULL;
     }
 }
 
@@ -35,7 +48,7 @@ struct effective_segment segment_scope_find(const struct segment_scope *s, struc
     }
     for (size_t i = 0; i < s->n_levels && !v; i++)
         v = kv_get(s->kv, segment_key(s->arena, s->chain[i], name), 0);
-    const struct fval_member *m = v ? segment_condition(kv_value(v), s->arena) : NULL;
+    const struct fval_member *m = field_of(v, "condition", s->arena);
     return (struct effective_segment){ v, false, m ? &m->value : NULL };
 }
 
@@ -44,22 +57,18 @@ struct effective_segment segment_scope_find(const struct segment_scope *s, struc
 struct segment_import {
     struct change_set *c;
     struct arena *arena;
+    const struct jdoc *given; /* the file's "$evaluators" */
     struct segment_scope scope;
     struct buf shared;        /* the fields of "$evaluators" that the environment will have */
     struct change_set edited; /* the changes that give an existing segment another condition */
-    bool edits_shared;
+    bool edits_shared, writes_shared;
 };
 
-static struct span pointer_of(struct span name, struct arena *arena)
+struct span import_pointer_of(const struct jdoc *v, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    buf_text(&b, "/$evaluators/");
-    for (size_t i = 0; i < name.len; i++)
-        if (name.data[i] == '~' || name.data[i] == '/')
-            buf_text(&b, name.data[i] == '~' ? "~0" : "~1");
-        else
-            buf_u8(&b, name.data[i]);
+    jdoc_pointer(v, &b);
     return arena_take(arena, &b);
 }
 
@@ -72,79 +81,68 @@ static void append_field(struct buf *b, const struct fval_member *m)
 }
 
 /* The value is made from the stored one, so the change holds only for that version. */
-static struct change *add_change(struct segment_import *s, struct span key, struct span pointer,
-                                 struct span value, const char *refusal)
+static void add_change(struct segment_import *s, struct span key, const struct jdoc *source,
+                       struct span value, const char *refusal, bool edits)
 {
     const struct kv_version *now = kv_get(s->scope.kv, key, 0);
     struct change *x = change_set_add_item(s->c, s->arena);
     *x = (struct change){ .key = key,
-                          .pointer = pointer,
+                          .pointer = import_pointer_of(source, s->arena),
                           .value = value,
                           .type = KV_JSON,
                           .has_version = true,
                           .version = now ? kv_get_cumulative_version_number(now) : 0 };
     if (refusal)
-        change_set_add_error(s->c, ERR_BAD_REQUEST, pointer, refusal);
-    return x;
+        change_set_add_error(s->c, ERR_BAD_REQUEST, x->pointer, refusal);
+    if (edits)
+        *change_set_add_item(&s->edited, s->arena) = *x;
 }
 
-/* An existing segment keeps its description, and if it is unchanged also its text. */
-static enum err import_own(struct segment_import *s, const struct fval_member *m,
-                           struct effective_segment old, bool edits)
+/* An existing segment keeps its description. One that is inherited and equal stays inherited. */
+static enum err import_one(struct segment_import *s, const struct jdoc *v)
 {
     struct arena *arena = s->arena;
-    struct span key = segment_key(arena, s->c->environment, m->name), more = SPAN_NONE;
-    struct fval all;
+    struct fval_member m = { .name = v->name, .raw = jdoc_serialize(v, arena) };
+    struct effective_segment old = segment_scope_find(&s->scope, m.name);
+    struct span project = project_name_of(m.name);
     char why[FLAG_WHY_MAX];
-    enum err e =
-        config_authorize_read(s->c->world, old.version ? kv_key(old.version) : key, SPAN_NONE);
-    if (e != ERR_OK)
-        return e;
-    const struct fval_member *about =
-        old.version && fval_read(kv_value(old.version), arena, &all, why) == ERR_OK
-            ? fval_find_member(&all, SPAN("description"))
-            : NULL;
-    if (about)
-        more = ARENA_JOIN(arena, SPAN(",\"description\":"), about->raw);
-    struct span value = ARENA_JOIN(arena, SPAN("{\"condition\":"), m->raw, more, SPAN("}"));
-    struct change *x =
-        add_change(s, key, pointer_of(m->name, arena), value, segment_validate(value, arena));
-    if (edits)
-        *change_set_add_item(&s->edited, arena) = *x;
-    return ERR_OK;
-}
-
-static enum err import_one(struct segment_import *s, const struct fval_member *m)
-{
-    struct effective_segment old = segment_scope_find(&s->scope, m->name);
-    struct span project = project_name_of(m->name);
-    bool edits = old.condition && !fval_same(old.condition, &m->value);
+    bool same = old.condition && fval_read(m.raw, arena, &m.value, why) == ERR_OK &&
+                fval_same(old.condition, &m.value);
     bool own = old.version ? !old.shared
                            : project.len && project_exists(s->scope.kv, project) &&
-                                 segment_name_is_valid(m->name);
-    if (own)
-        return import_own(s, m, old, edits);
-    s->edits_shared |= edits;
-    append_field(&s->shared, m);
+                                 segment_name_is_valid(m.name);
+    if (!own) {
+        s->edits_shared |= old.condition && !same;
+        s->writes_shared |= !same || !config_caller_may_read(s->c->world, kv_key(old.version));
+        append_field(&s->shared, &m);
+        return ERR_OK;
+    }
+    struct span key = segment_key(arena, s->c->environment, m.name);
+    struct span stored = old.version ? kv_key(old.version) : key;
+    enum err e = config_authorize_read(s->c->world, stored, SPAN_NONE);
+    if (e != ERR_OK || (same && !span_equal(stored, key)))
+        return e;
+    const struct fval_member *about = field_of(old.version, "description", arena);
+    struct span more = about ? ARENA_JOIN(arena, SPAN(",\"description\":"), about->raw) : SPAN_NONE;
+    struct span value = ARENA_JOIN(arena, SPAN("{\"condition\":"), m.raw, more, SPAN("}"));
+    add_change(s, key, v, value, segment_validate(value, arena), old.condition && !same);
     return ERR_OK;
 }
 
 /* Keeps the environment's other shared segments. */
-static void import_shared(struct segment_import *s, const struct fval *given, struct span key)
+static void import_shared(struct segment_import *s, struct span key)
 {
     const struct fval *own = s->scope.shared[0];
     struct buf all;
     buf_open(&all, s->arena->alloc);
     for (uint32_t i = 0; own && i < own->n; i++)
-        if (!fval_find_member(given, own->members[i].name))
+        if (!jdoc_member(s->given, own->members[i].name))
             append_field(&all, &own->members[i]);
     struct span value = ARENA_JOIN(s->arena, SPAN("{\"$evaluators\":{"), buf_all(&all),
                                    span_text(all.len ? "," : ""), buf_all(&s->shared), SPAN("}}"));
     buf_close(&all);
-    struct change *x = add_change(s, key, SPAN("/$evaluators"), value,
-                                  flagset_validate_shared_rules(value, s->arena));
-    if (s->edits_shared)
-        *change_set_add_item(&s->edited, s->arena) = *x;
+    add_change(s, key, s->given, value, flagset_validate_shared_rules(value, s->arena),
+               s->edits_shared);
 }
 
 /* Returns the name of a changed segment that the flag `v` uses, or an empty span. */
@@ -168,8 +166,9 @@ static void protect_other_flags(struct segment_import *s)
         if (v->kind != LINK_FLAG || !name.len || jdoc_member(in_file, v->name))
             continue;
         bool visible = impact_caller_may_read_value(m, v, s->arena);
+        const struct jdoc *source = jdoc_member(s->given, name);
         change_set_add_error(
-            s->c, ERR_REFERRED, pointer_of(name, s->arena),
+            s->c, ERR_REFERRED, import_pointer_of(source ? source : s->given, s->arena),
             arena_format(s->arena,
                          "the file changes segment %.*s, which %s%.*s uses in %.*s; rename it in "
                          "the file, or use force=true to change that flag too",
@@ -190,14 +189,14 @@ enum err import_plan_segments(struct change_set *c, const struct kv *kv, struct 
         return ERR_OK;
     struct change file = c->items[--c->n];
     struct segment_import s = { .c = c, .arena = arena, .edited.world = c->world };
-    const struct fval *given = evaluators_of(file.value, arena);
+    s.given = jdoc_get(c->import->document, "$evaluators");
     enum err e = config_authorize_read(c->world, file.key, SPAN_NONE);
     segment_scope_open(&s.scope, kv, c->environment, arena);
     buf_open(&s.shared, arena->alloc);
-    for (uint32_t i = 0; given && i < given->n && e == ERR_OK; i++)
-        e = import_one(&s, &given->members[i]);
-    if (e == ERR_OK && s.shared.len)
-        import_shared(&s, given, file.key);
+    for (uint32_t i = 0; i < s.given->n && e == ERR_OK && c->n_faults < CHANGE_ERRORS_MAX; i++)
+        e = import_one(&s, &s.given->items[i]);
+    if (e == ERR_OK && s.writes_shared) /* Only an admin may, so equal ones are not written. */
+        import_shared(&s, file.key);
     buf_close(&s.shared);
     if (e == ERR_OK && s.edited.n && !c->n_faults && !c->consent->forced)
         protect_other_flags(&s);

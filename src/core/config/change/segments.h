@@ -1,7 +1,15 @@
-/* segments: what promotions and imports do about the segments that their flags use. */
+/* segments: tells segments from flags, finds them in an environment, and imports them. */
 #pragma once
 #include "core/config/config.h"
 #include "core/flag/flag.h"
+
+/* What a store key holds. `kind` is "config", "flag" or "segment". For any other key it is "key",
+ * the environment is empty, and the name is the whole key. */
+struct change_subject {
+    const char *kind;
+    struct span environment, name;
+};
+struct change_subject change_subject_of(struct span key);
 
 /* A segment as one environment sees it. */
 struct effective_segment {
@@ -24,7 +32,8 @@ void segment_scope_open(struct segment_scope *s, const struct kv *kv, struct spa
                         struct arena *arena);
 struct effective_segment segment_scope_find(const struct segment_scope *s, struct span name);
 
-/* Replaces the change that holds the "$evaluators" of an imported file by changes of only the
+struct span import_pointer_of(const struct jdoc *v, struct arena *arena);
+/* Replaces the change that stands for the "$evaluators" of an imported file by changes of only the
  * segments that it names. Adds an error for each one that would change a flag outside the file,
  * unless the import is forced. The changes stay sorted. */
 enum err import_plan_segments(struct change_set *c, const struct kv *kv,

@@ -2,8 +2,8 @@
  * Names of configs and flags appear only if the caller can read them. */
 #include "base/format.h"
 #include "base/check.h"
+#include "core/config/change/segments.h"
 #include "core/config/guard/impact.h"
-#include "core/flagset/segment.h"
 
 enum {
     DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
@@ -128,12 +128,12 @@ static void write_guards(struct jsonw *w, const char *field, const struct reache
 
 static void write_name(struct jsonw *w, const struct impact_value *v)
 {
-    struct span name = v->name;
-    jsonw_put_string(w, "kind",
-                     v->kind != LINK_FLAG          ? "config"
-                     : segment_strip_suffix(&name) ? "segment"
-                                                   : "flag");
-    jsonw_put_text(w, "key", name);
+    struct change_subject s = { .kind = "config", .name = v->name };
+    if (v->kind == LINK_FLAG)
+        s = change_subject_of(
+            v->source[v->source[IMPACT_AFTER].len ? IMPACT_AFTER : IMPACT_BEFORE]);
+    jsonw_put_string(w, "kind", s.kind);
+    jsonw_put_text(w, "key", s.name);
 }
 
 static void write_side(struct jsonw *w, const struct impact_value *v, enum impact_side side)
