@@ -71,12 +71,17 @@ class ReviewTest(Case):
 
         for who in ("developer", "owner"):
             refusal = self.cli("segment set testers --users bob -e prod", who=who, status=1)
-            self.assertIn("testers in prod needs a draft", refusal)
-            self.assertNotIn("switch", refusal)
+            self.assertIn("a draft", refusal)
+            self.assertNotRegex(refusal, "switch|/segment")
         self.cli("segment set testers --users bob,42 -e prod --draft")
         self.assertEqual(self.gets("cart", "prod", "ann", "bob"), [True, False])
         self.publish()
         self.assertEqual(self.gets("cart", "prod", "ann", "bob", 42), [False, True, True])
+
+    def test_a_developer_is_told_to_propose_a_segment(self) -> None:
+        refusal = self.cli("segment set testers --users bob -e prod", status=1)
+        self.assertIn("testers in prod needs a draft", refusal)
+        self.assertNotIn("switch", refusal)
 
     def test_a_promotion_replaces_a_segment_only_by_name(self) -> None:
         self.start("dev")

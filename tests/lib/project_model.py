@@ -162,7 +162,7 @@ ACTIONS = [
     variant("flag", "switch_off", "TXN", "POST", "/v1/txn?" + E,
             dict(changes=[dict(op="switch_off", kind="flag", key="{t}")]), routes.FLAG_PUT),
     variant("flag", "write", "TXN", *SEGMENT_SET),
-    variant("flag", "propose", "DRAFTS", "POST", "/v1/drafts?" + E, SEGMENT_SET[2]),
+    variant("flag", "propose", "TXN", "POST", "/v1/txn?as=draft&" + E, SEGMENT_SET[2]),
     variant("flag", "read", "SEGMENT", "GET", "/v1/segments/{t}?" + E, None),
     variant("flag", "read", "FLAG_EXPLAIN", "POST", "/v1/flags/{t}:explain?" + E,
             dict(definition=dict(routes.FLAG, targeting={"if": [{"$ref": "{t}"}, "on", None]}))),

@@ -212,11 +212,13 @@ static bool check_config(struct validator *c, struct config *config)
 static struct config_error error_about(struct validator *c, const struct impact_value *v)
 {
     struct config_error f = { .environment = v->environment->name, .key = v->name };
-    enum reference_kind kind;
+    enum reference_kind kind = v->kind;
     struct span environment;
     if (!v->direct && !impact_caller_may_read_value(&c->impact, v, c->scratch) &&
         !link_parse_store_key(v->cause, &kind, &environment, &f.key))
         f.key = SPAN_NONE;
+    if (kind == LINK_FLAG)
+        segment_strip_suffix(&f.key);
     f.environment = arena_copy(c->arena, f.environment);
     f.key = arena_copy(c->arena, f.key);
     return f;

@@ -1,8 +1,8 @@
 /* Comparing: a config or flag, or all below a prefix, between two revisions or two environments.
  * Only with own=false does what an environment inherits decide which keys are listed. */
 #include "api/rest/change/change.h"
+#include "core/config/change/segments.h"
 #include "core/flagset/flagset.h"
-#include "core/flagset/segment.h"
 
 enum { DIFF_ITEMS_MAX = 1000 };
 
@@ -186,21 +186,18 @@ static void item(void *context, struct span rest, const struct kv_version *from,
     struct writing *g = context;
     struct jsonw *w = &g->w;
     struct change_side a = side_of(from), b = side_of(to);
-    struct span environment, key;
     if (from == to || (from && to && a.type == b.type && span_equal(a.value, b.value)))
         return;
     if (g->items++ >= DIFF_ITEMS_MAX || w->out->len - g->start > CHANGE_ANSWER_BYTES_MAX) {
         g->truncated = true;
         return;
     }
-    bool is_segment = segment_key_split(kv_key(from ? from : to), &environment, &key);
-    if (!g->d->flags)
-        config_split_key(kv_key(from ? from : to), &environment, &key);
-    else if (!is_segment && !flagset_key_split(kv_key(from ? from : to), &environment, &key))
+    struct change_subject s = change_subject_of(kv_key(from ? from : to));
+    if (g->d->flags && !utf8_valid(s.name))
         return;
     jsonw_object(w);
-    jsonw_put_string_if_set(w, "kind", is_segment ? "segment" : NULL);
-    jsonw_put_text(w, "key", key);
+    jsonw_put_string_if_set(w, "kind", strcmp(s.kind, "segment") == 0 ? s.kind : NULL);
+    jsonw_put_text(w, "key", s.name);
     jsonw_put_text(w, "change", !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));
     if (from)
         version_write(g, "from", from);

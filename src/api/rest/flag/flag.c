@@ -12,6 +12,7 @@
 #include "base/time.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_write.h"
+#include "core/config/change/segments.h"
 #include "core/flagset/segment.h"
 #include "core/flagset/simple_rule.h"
 #include "core/flagset/targeting.h"
@@ -600,10 +601,8 @@ static void trace_write(struct jsonw *w, struct span lines)
 /* The environment that the flag is inherited from; empty: it is not inherited. */
 static struct span from_of(const struct answering *a, const struct kv_version *v)
 {
-    struct span environment = SPAN_NONE, name;
-    bool flag = flagset_key_split(kv_key(v), &environment, &name) ||
-                segment_key_split(kv_key(v), &environment, &name);
-    return flag && !span_equal(environment, a->flag->environment) ? environment : SPAN_NONE;
+    struct span environment = change_subject_of(kv_key(v)).environment;
+    return span_equal(environment, a->flag->environment) ? SPAN_NONE : environment;
 }
 
 static void one_answer(struct answering *a, const struct kv_range_result *r,
@@ -743,9 +742,7 @@ static const struct kv_version *served_version(const struct answering *a,
 
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
-    struct span name = name_of(v);
-    segment_strip_suffix(&name);
-    jsonw_put_text(w, "name", name);
+    jsonw_put_text(w, "name", change_subject_of(kv_key(v)).name);
     jsonw_put_text_if_set(w, "from", from_of(a, v));
     flag_definition_write(w, a->kv, a->view, served_version(a, v));
 }

@@ -10,8 +10,8 @@
 #include "cli/output.h"
 #include "cli/table.h"
 
-int flag_read_pages(const struct options *o, struct buf *path, const char *field, json_t *out,
-                    json_t **first)
+int flag_read_pages(const struct options *o, struct buf *path, const char *field, int64_t *revision,
+                    json_t *out, json_t **first)
 {
     json_t *page = NULL;
     size_t len = path->len;
@@ -19,8 +19,11 @@ int flag_read_pages(const struct options *o, struct buf *path, const char *field
     do {
         path->len = len;
         path_query(path, "after", json_string_value(json_object_get(page, "next")));
+        path_number(path, "revision", revision ? *revision : 0);
         json_decref(page);
         status = door_read(o, "GET", path, SPAN_NONE, &page);
+        if (revision && !*revision)
+            *revision = jsonr_get_integer(page, "revision");
         json_array_extend(out, json_object_get(page, field));
         if (first && !*first)
             *first = json_incref(page);
@@ -37,7 +40,7 @@ int flag_read_all(const struct options *o, const char *environment, const char *
     buf_format(&path, "/v1/flags%s", query);
     path_query(&path, "environment", environment);
     path_query(&path, "prefix", o->args[1]);
-    return flag_read_pages(o, &path, "flags", out, NULL);
+    return flag_read_pages(o, &path, "flags", NULL, out, NULL);
 }
 
 int flag_send_changes(const struct options *o, json_t *changes)

@@ -6,40 +6,31 @@
 #include "core/flagset/export.h"
 #include "core/flagset/segment.h"
 
-/* Fetches one page of flags. It requests the stable definitions, not those that a rollout has
- * staged. */
-static int read_page(const struct options *o, const char *after, int64_t revision, json_t **out)
+/* Reads the stable definitions, not those that a rollout has staged. Sets *revision if it is 0. */
+static int read_flags(const struct options *o, int64_t *revision, json_t *flags)
 {
+    json_t *items = json_array(), *first = NULL, *item;
     struct buf path;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/flags?stable=true");
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "prefix", o->n_args > 1 ? o->args[1] : NULL);
     path_query(&path, "own", option_flag(o, "inherited") ? NULL : "true");
-    path_query(&path, "after", after);
-    path_number(&path, "revision", revision);
-    int status = door_read(o, "GET", &path, SPAN_NONE, out);
-    buf_close(&path);
-    if (status == EXIT_DONE && jsonr_get_bool(*out, "filtered"))
-        return cli_error(EXIT_REFUSED, "flag export: you are not permitted to read all these "
-                                       "flags; give a PREFIX that you may read");
-    return status;
-}
-
-static int add_page(const json_t *page, json_t *flags)
-{
-    json_t *item;
-    size_t i;
-    json_array_foreach(json_object_get(page, "flags"), i, item)
-    {
-        json_t *definition = json_object_get(item, "definition");
-        if (!json_is_object(definition))
-            return cli_error(EXIT_REFUSED,
-                             "flag export: the definition of %s is damaged; set or delete it",
-                             jsonr_get_string(item, "name"));
-        json_object_set(flags, jsonr_get_string(item, "name"), definition);
+    int status = flag_read_pages(o, &path, "flags", revision, items, &first);
+    if (status == EXIT_DONE && jsonr_get_bool(first, "filtered"))
+        status = cli_error(EXIT_REFUSED, "flag export: you are not permitted to read all these "
+                                         "flags; give a PREFIX that you may read");
+    for (size_t i = 0; status == EXIT_DONE && (item = json_array_get(items, i)) != NULL; i++) {
+        const char *name = jsonr_get_string(item, "name");
+        json_object_set(flags, name, json_object_get(item, "definition"));
+        if (!json_is_object(json_object_get(flags, name)))
+            status =
+                cli_error(EXIT_REFUSED,
+                          "flag export: the definition of %s is damaged; set or delete it", name);
     }
-    return EXIT_DONE;
+    json_decref(first);
+    json_decref(items);
+    return status;
 }
 
 struct segments {
@@ -80,8 +71,7 @@ static int add_segments(const struct options *o, int64_t revision, const json_t 
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/segments?rules=true");
     path_query(&path, "environment", option_text(o, "environment"));
-    path_number(&path, "revision", revision);
-    int status = flag_read_pages(o, &path, "segments", items, &first);
+    int status = flag_read_pages(o, &path, "segments", &revision, items, &first);
     json_array_foreach(json_object_get(first, "rules"), i, item)
     {
         json_object_update_missing(s.readable, json_object_get(item, "$evaluators"));
@@ -153,20 +143,10 @@ int cli_run_flag_export_command(const struct options *o, struct arena *arena)
     enum flagset_hash hash = strcmp(bucketing, "flagd3") == 0 ? FLAGSET_FLAGD3 : FLAGSET_FLAGD2;
     if (hash == FLAGSET_FLAGD2 && strcmp(bucketing, "flagd2") != 0)
         return cli_error(EXIT_USAGE, "flag export: --bucketing must be flagd2 or flagd3");
-    json_t *flags = json_object(), *rules = json_object(), *page;
+    json_t *flags = json_object(), *rules = json_object();
     json_t *file = json_pack("{s:o}", "flags", flags);
     int64_t revision = option_number(o, "revision");
-    const char *after = NULL;
-    int status;
-    do {
-        status = read_page(o, after, revision, &page);
-        if (status == EXIT_DONE)
-            status = add_page(page, flags);
-        if (!revision) /* Read all later pages at the first page's revision. */
-            revision = jsonr_get_integer(page, "revision");
-        after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
-        json_decref(page);
-    } while (status == EXIT_DONE && after[0]);
+    int status = read_flags(o, &revision, flags);
     if (status == EXIT_DONE)
         status = add_segments(o, revision, flags, rules, arena);
     if (json_object_size(rules))

@@ -14,10 +14,10 @@ int flag_read_stored(const struct options *o, bool latest, struct arena *arena, 
 int flag_run_disable(const struct options *o, struct arena *arena);
 int flag_run_enable(const struct options *o, struct arena *arena);
 
-/* Appends the array `field` of each page of a list to `out`, and closes `path`. Unless `first` is
- * NULL, *first must be NULL and becomes the first page. */
-int flag_read_pages(const struct options *o, struct buf *path, const char *field, json_t *out,
-                    json_t **first);
+/* Appends the array `field` of each page of a list to `out`, and closes `path`. With `revision`, all
+ * pages are read at that one, or at the first page's if it is 0. *first gets that page. */
+int flag_read_pages(const struct options *o, struct buf *path, const char *field, int64_t *revision,
+                    json_t *out, json_t **first);
 /* Appends an environment's flags whose names begin with the command's argument to the array `out`.
  * `query` is empty, or begins with "?". */
 int flag_read_all(const struct options *o, const char *environment, const char *query, json_t *out);

@@ -25,7 +25,7 @@ static int run_list(const struct options *o, struct arena *arena)
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "prefix", o->args[1]);
     path_query(&path, "own", option_flag(o, "own") ? "true" : NULL);
-    int status = flag_read_pages(o, &path, "segments", items, &first);
+    int status = flag_read_pages(o, &path, "segments", NULL, items, &first);
     json_t *shared = json_object_get(first, "shared");
     if (status == EXIT_DONE && o->json) {
         json_object_set(all, "shared", shared);
