@@ -163,9 +163,8 @@ class FlagCommandsTest(ServerTest):
         many = {"flags": {f"f{i}": {"percentage": 5} for i in range(1001)}}
         self.node.cli.must("flag", "import", "-e", "child", stdin=json.dumps(many))
         text = self.node.cli.must("flag", "export", "-e", "child")
-        self.assertEqual(len(json.loads(text)["flags"]), 1002)
-        self.assertIn("segment", json.loads(text)["x-confman"]["flags"]["both"]["left_out"])
-        self.assertEqual(list(json.loads(text)["$evaluators"]), ["beta"])
+        self.assertEqual(len(json.loads(text)["flags"]), 1003)
+        self.assertEqual(list(json.loads(text)["$evaluators"]), ["beta", "staff"])
         self.assertIn("12345678901234567890", text)
         result = json.loads(self.node.cli.must("flag", "import", "-e", "child", "--json",
                                                stdin=text))
@@ -176,7 +175,8 @@ class FlagCommandsTest(ServerTest):
         revision = str(self.history("child", "both")[0]["revision"])
         old = json.loads(self.node.cli.must("flag", "export", "-e", "child", "--revision",
                                             revision))
-        self.assertEqual(list(old["x-confman"]["flags"]), ["both"])
+        self.assertEqual((list(old["flags"]), list(old["$evaluators"])),
+                         (["both"], ["beta", "staff"]))
         self.node.cli.expect(1, "flag", "export", "--inherited", "--revision", "999999")
         self.assertEqual(self.node.rest.ask("GET", "flags?rules=true&prefix=a").status, 400)
 

@@ -56,6 +56,7 @@ class ReviewTest(Case):
     def test_a_developer_takes_a_flag_and_its_segment_to_reviewed_production(self) -> None:
         self.start()
         self.cli("segment set testers -e staging --rule", "plan = beta")
+        self.cli("segment set testers -e staging --users bob --dry-run")
         self.assertIn("1 user plus plan = beta", self.cli("segment list -e staging"))
         self.assertEqual(self.gets("cart", "staging", "ann", "bob"), [True, False])
         self.assertIn(f"segment\t{self.name}.testers", self.cli("promote --from staging --to prod"))

@@ -14,8 +14,9 @@ int flag_read_stored(const struct options *o, bool latest, struct arena *arena, 
 int flag_run_disable(const struct options *o, struct arena *arena);
 int flag_run_enable(const struct options *o, struct arena *arena);
 
-/* Appends the array `field` of each page of a list to `out`, and closes `path`. With `revision`, all
- * pages are read at that one, or at the first page's if it is 0. *first gets that page. */
+/* Appends the array `field` of each page of a list to `out`, and closes `path`. All pages are read
+ * at *revision; if that is 0, the first page sets it. *first, which must be NULL, gets the first
+ * page. Both pointers may be NULL. */
 int flag_read_pages(const struct options *o, struct buf *path, const char *field, int64_t *revision,
                     json_t *out, json_t **first);
 /* Appends an environment's flags whose names begin with the command's argument to the array `out`.
