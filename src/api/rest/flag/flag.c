@@ -12,6 +12,7 @@
 #include "base/time.h"
 #include "core/config/change/origin.h"
 #include "core/config/change/flag_write.h"
+#include "core/config/change/segments.h"
 #include "core/flagset/segment.h"
 #include "core/flagset/simple_rule.h"
 #include "core/flagset/targeting.h"
@@ -82,7 +83,7 @@ static bool take_read_parameter(struct asking *a, struct span name, struct span 
         f->prefix = value;
     else if (span_is(name, "usage") && flags)
         f->wants_usage = yes;
-    else if (span_is(name, "rules") && flags)
+    else if (span_is(name, "rules") && lists)
         f->rules = yes;
     else if (span_is(name, "history") && !lists)
         f->history = yes;
@@ -190,7 +191,7 @@ static enum err read_environment(struct asking *a)
     if (e == ERR_OK && f->revision && f->ask == FLAG_GET && !f->history)
         e = http_refuse(a->detail, ERR_BAD_REQUEST, "revision needs history=true");
     /* The permission to read all flags is what entitles to the shared rules. */
-    if (e == ERR_OK && f->rules && (f->prefix.len || f->after.len))
+    if (e == ERR_OK && f->rules && !f->segments && (f->prefix.len || f->after.len))
         e = http_refuse(a->detail, ERR_BAD_REQUEST, "rules=true excludes prefix and after");
     return e;
 }
@@ -600,10 +601,8 @@ static void trace_write(struct jsonw *w, struct span lines)
 /* The environment that the flag is inherited from; empty: it is not inherited. */
 static struct span from_of(const struct answering *a, const struct kv_version *v)
 {
-    struct span environment = SPAN_NONE, name;
-    bool flag = flagset_key_split(kv_key(v), &environment, &name) ||
-                segment_key_split(kv_key(v), &environment, &name);
-    return flag && !span_equal(environment, a->flag->environment) ? environment : SPAN_NONE;
+    struct span environment = change_subject_of(kv_key(v)).environment;
+    return span_equal(environment, a->flag->environment) ? SPAN_NONE : environment;
 }
 
 static void one_answer(struct answering *a, const struct kv_range_result *r,
@@ -743,9 +742,7 @@ static const struct kv_version *served_version(const struct answering *a,
 
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
-    struct span name = name_of(v);
-    segment_strip_suffix(&name);
-    jsonw_put_text(w, "name", name);
+    jsonw_put_text(w, "name", change_subject_of(kv_key(v)).name);
     jsonw_put_text_if_set(w, "from", from_of(a, v));
     flag_definition_write(w, a->kv, a->view, served_version(a, v));
 }
@@ -838,7 +835,8 @@ static bool may_read_shared_rules(const struct answering *a)
 {
     for (size_t i = 0; (a->call->filter || a->flag->prefix.len) && i < a->flag->n_levels; i++) {
         struct span key = flagset_shared_key(a->arena, a->flag->levels[i]);
-        if (kv_get(a->kv, key, 0) && !config_caller_may_read(a->call->world, key))
+        if ((a->flag->revision || kv_get(a->kv, key, 0)) &&
+            !config_caller_may_read(a->call->world, key))
             return false;
     }
     return true;
@@ -940,7 +938,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
                   (!a->flag->prefix.len || a->flag->narrowed || a->flag->segments) &&
                   !a->flag->revision;
     enum err e = ERR_OK;
-    if (a->flag->rules && !a->call->filter) {
+    if (a->flag->rules && !a->flag->after.len && may_read_shared_rules(a)) {
         e = rules_write(a, w);
     } else if (merged && may_read_shared_rules(a)) {
         open_answering(a);
