@@ -13,6 +13,7 @@ const OFFSET_MINUTES = [
   180, 210, 240, 270, 300, 330, 345, 360, 390, 420, 480, 525, 540, 570, 600, 630, 660, 720, 765,
   780, 825, 840,
 ];
+const DIGITS = [..."0123456789"];
 
 /** @type {(text: string) => boolean} */
 const isInteger = (text) => Number.isSafeInteger(Number(text)) && String(Number(text)) === text;
@@ -66,17 +67,39 @@ const compareVersions = (a, sign, version) => ({
 /** @type {(a: any, sign: string, time: string) => any} */
 const compareTimes = (a, sign, time) => {
   /** @type {(minutes: number) => string} */
-  const bound = (minutes) =>
+  const text = (minutes) =>
     new Date(Date.parse(time) + minutes * 60000).toJSON()?.replace(/((T00:00)?:00)?\.000Z$/, "") ??
     "";
-  const bounds = OFFSET_MINUTES.flatMap((x) => [
-    { ends_with: [a, (x < 0 ? "-" : "+") + new Date(Math.abs(x) * 60000).toJSON().slice(11, 16)] },
-    bound(x),
-  ]);
-  const month = { or: [{ in: ["-0", a] }, { in: ["-1", a] }] };
-  const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, month];
-  return { and: [...guards, { [sign]: [a, { if: [...bounds, bound(0)] }] }] };
+  /** @type {(parts: string[]) => any} */
+  const has = (parts) => ({ or: parts.map((x) => ({ in: [x, a] })) });
+  /** @type {(endings: string[], t: string) => any[]} */
+  const bound = (endings, t) => [
+    { or: endings.map((x) => ({ ends_with: [a, x] })) },
+    t[10] ? { if: [{ starts_with: [a, t.slice(0, 10) + " "] }, t.replace("T", " "), t] } : t,
+  ];
+  const [utc, unmet, timed] = [text(0), sign === "<" ? "" : ":", { in: [":", a] }];
+  const minute = utc.slice(0, 16) + "Z";
+  const short = DIGITS.map((x) => ` ${x}:`);
+  const bounds = [
+    utc[18] ? [{ in: [a, [minute, minute.replace("T", " ")]] }, ":"] : [],
+    bound(["Z", "+00:00", "-00:00", "+0000", "+00"], utc),
+    ...OFFSET_MINUTES.map((x) => {
+      const s = (x < 0 ? "-" : "+") + new Date(Math.abs(x) * 60000).toJSON().slice(11, 16);
+      return bound([s, s.replace(":", ""), ...(x % 60 ? [] : [s.slice(0, 3)])], text(x));
+    }),
+    [has(["+", ...DIGITS.map((x) => `-0${x}:`), "-10:", "-11:", "-12:", ...short]), unmet],
+    bound(DIGITS, utc),
+  ].flat();
+  const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, has(["-0", "-1"])];
+  const test = { [sign]: [a, { if: [timed, { if: [...bounds, unmet] }, utc] }] };
+  return { and: [...guards, { "==": [timed, has(["T", " "])] }, test] };
 };
+
+/** @type {(a: any, forms: any[]) => any} */
+const contains = (a, [text, other]) =>
+  other === undefined
+    ? { in: [text, a] }
+    : { and: [{ or: [{ in: [text, a] }, { in: [other, { merge: [a] }] }] }] };
 
 /**
  * For each operator: the type of its value, and a function that builds its rule from an attribute,
@@ -88,7 +111,7 @@ export const OPERATORS = {
   "is not": ["string", (a, _, forms) => differs(a, forms)],
   "is one of": ["list", (a, _, forms) => ({ in: [a, forms] })],
   "is none of": ["list", (a, _, forms) => differs(a, forms)],
-  contains: ["string", (a, v) => ({ in: [v, a] })],
+  contains: ["string", (a, _, forms) => contains(a, forms)],
   "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
   "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
   "date before": ["date", (a, v) => compareTimes(a, "<", v)],

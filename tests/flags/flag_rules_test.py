@@ -73,7 +73,8 @@ class RulesTest(ProjectTest):
         for rule, why in (("ios >= 17.4", "'version 17.4'"), ("x in 1.5,2", "number or a version"),
                           (f"id = {rule_table.LONG}", "2^53"), ("x < number a", "not a number"),
                           ("d < 2030-02-30", "write a date"), ("x = a,b", "double quotes"),
-                          ("d < 2030-01-31T12:00:00", "offset")):
+                          ("d < 2030-01-31T12:00:00", "offset"), ("d = 2030-01-31", "x >= DAY"),
+                          ("d not in a,2030-01-31T12:00Z", "x >= DAY")):
             refused = self.flag("set spelled -e dev --rule " + shlex.quote(rule), 1)
             self.assertIn(why, refused.stderr)
 
@@ -91,8 +92,12 @@ class RulesTest(ProjectTest):
         self.assertEqual([f"shop.old-{i}" in doctor() for i in (0, 6, 7, 8)],
                          [True, True, False, False])
         self.assertIn("--as-number x", self.flag("fix -e dev", 1).stderr)
-        self.assertIn("x >= version 0.25", self.flag("fix -e dev --as-version x --dry-run").stdout)
+        for way in "", "--now":
+            said = self.flag("fix -e dev --as-version x --dry-run " + way).stdout
+            self.assertRegex(said, "x >= version 0.25\n.*would")
+            self.assertNotIn("{", said)
         said = self.flag("fix -e dev --as-number x").stdout
+        self.assertNotIn("{", said)
         for i, (_, correction, _) in enumerate(OLD_RULES):
             self.assertIn(f"shop.old-{i}: {correction}\n", said)
         self.assertEqual(results(), before)
@@ -137,6 +142,44 @@ class RulesTest(ProjectTest):
             self.assertIn(why, self.flag("set tint -e dev " + options, 1).stderr)
         self.flag("set tint -e dev --weights blue=1")
         self.assertEqual(self.result("tint")["variant"], "blue")
+
+    def test_gets_changes_no_part_that_is_not_named(self) -> None:
+        def variants() -> list[str]:
+            return [self.result("g", **x)["variant"]
+                    for x in ({"plan": "pro"}, {"targetingKey": "qa"}, {})]
+        self.flag("set g -e dev --variant red=r --variant blue=b --variant green=g "
+                  "--off-variant red --rule 'plan = pro' --gets blue")
+        self.assertIn('rules get "blue"',
+                      self.flag("set g -e dev --users qa --gets green", 1).stderr)
+        self.flag("set g -e dev --users qa")
+        self.assertIn('users get "blue"',
+                      self.flag("set g -e dev --rule 'plan = pro' --gets green", 1).stderr)
+        self.assertEqual(variants(), ["blue", "blue", "red"])
+        self.flag("set g -e dev --gets green")
+        self.assertEqual(variants(), ["green", "green", "red"])
+        self.flag("set g -e dev --no-rules --users qa --gets blue")
+        self.assertEqual(variants(), ["red", "blue", "red"])
+
+    def test_the_variant_of_a_rule_is_never_guessed_for_all(self) -> None:
+        new = "-e dev --variant new=v2 --variant old=v1 --rule 'plan = pro' "
+        for options, why in (("", "--gets"), ("--off-variant old", "--gets"),
+                             ("--gets new --variant older=v0", "--default-variant"),
+                             ("--gets new --default-variant new", "--off-variant")):
+            self.assertIn(why, self.flag("set c " + new + options, 1).stderr)
+        for name, options, off in ("c", "", "old"), ("d", "--off-variant new", "new"):
+            self.flag(f"set {name} {new} --gets new {options}")
+            self.assertEqual([self.result(name, plan=x)["variant"] for x in ("pro", "free")],
+                             ["new", "old"])
+            self.flag(f"disable {name} -e dev")
+            self.assertEqual(self.result(name, plan="pro")["variant"], off)
+
+    def test_the_command_line_keeps_the_spelling_of_a_number(self) -> None:
+        self.flag("set r -e dev --rule 'ios >= version 17.4' --rule 'n = 7' "
+                  f"""--rule 'id = "{rule_table.LONG}"' --rule 'text in "7","0.1"'""")
+        for word, variant in (("ios=17.10", "on"), ("ios=17.1", "off"), ("n=7", "on"),
+                              ("n=007", "off"), (f"id={rule_table.LONG}", "on"),
+                              ("text=7", "off"), ("text=0.1", "off")):
+            self.assertEqual(self.flag("explain r -e dev " + word).stdout.split()[1], variant, word)
 
     def test_all_environments(self) -> None:
         self.flag("set wide -e dev --percentage 10")

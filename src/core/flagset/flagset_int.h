@@ -104,6 +104,11 @@ struct span flagset_drop_saved_default(struct span definition, struct arena *are
 
 /* ---- targeting.c, simple_rule.c ---- */
 
+#define FLAG_DAMAGED "the flag's definition is damaged; write it again"
+
+/* Unlike fval_write, this keeps the digits of a rule's numbers. */
+struct span flagset_json(const struct fval *v, struct arena *arena);
+struct span flagset_quote(struct span text, struct arena *arena);
 /* Returns the list of arguments if the rule's operation is `name`, or NULL. */
 const struct fval *flagset_arguments(const struct fval *rule, const char *name);
 /* The part of flagset_update that changes who gets which variant. */

@@ -20,26 +20,6 @@ bool flagset_is_public(struct span definition, struct arena *arena)
     return mark && mark->type == FVAL_TRUE;
 }
 
-const char *flagset_update_public(struct span *definition, const struct jdoc *change,
-                                  struct arena *arena)
-{
-    const struct jdoc *mark = jdoc_get(change, FLAG_PUBLIC);
-    struct fval def;
-    if (!mark)
-        return NULL;
-    if (mark->type != JDOC_BOOL)
-        return "public must be true or false";
-    if (!definition->len)
-        return "there is no such flag; to create it, also say who gets it, such as a percentage";
-    if (!flagset_read(*definition, arena, &def))
-        return "the flag's definition is damaged; write it again";
-    struct edit inner = { FLAG_PUBLIC, mark->truth ? SPAN("true") : SPAN_NONE };
-    struct span metadata = flagset_edit(fval_find(&def, SPAN("metadata")), &inner, 1, arena);
-    struct edit outer = { "metadata", span_is(metadata, "{}") ? SPAN_NONE : metadata };
-    *definition = flagset_edit(&def, &outer, 1, arena);
-    return NULL;
-}
-
 const char *flagset_public_warning(struct span before, struct span after, struct arena *arena)
 {
     bool is_public = flagset_is_public(after, arena);

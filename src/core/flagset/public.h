@@ -15,9 +15,6 @@ struct flagset_public {
 };
 
 bool flagset_is_public(struct span definition, struct arena *arena);
-/* Applies the field "public" of an update, if it has one. Returns why it cannot, or NULL. */
-const char *flagset_update_public(struct span *definition, const struct jdoc *change,
-                                  struct arena *arena);
 /* Returns a warning if only one of the two definitions is public, or NULL. */
 const char *flagset_public_warning(struct span before, struct span after, struct arena *arena);
 /* Lists the public flags, as they are served, whose names begin with the prefix. */

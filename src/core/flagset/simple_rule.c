@@ -91,6 +91,12 @@ bool simple_rule_is_long(struct span s)
            (digits.len == most.len ? span_compare(digits, most) > 0 : digits.len > most.len);
 }
 
+bool simple_rule_has_two_forms(struct span s)
+{
+    return span_is(s, "true") || span_is(s, "false") ||
+           (simple_rule_is_integer(s) && !simple_rule_is_long(s) && !span_is(s, "-0"));
+}
+
 bool simple_rule_is_ambiguous(struct span s)
 {
     return is_digits(span_cut(&s, '.')) && is_digits(s);
@@ -106,23 +112,32 @@ static bool read_as(struct span s, enum fval_type type, struct arena *arena, str
 static struct span text_of(struct span s, struct arena *arena)
 {
     struct fval v;
-    struct buf b;
-    buf_open(&b, arena->alloc);
     if (read_as(s, FVAL_TEXT, arena, &v))
-        jdoc_write_text(fval_span(&v), &b);
-    else if (s.len && length_before(s, RULE_SIGNS) == s.len)
-        jdoc_write_text(s, &b);
-    return arena_take(arena, &b);
+        return flagset_json(&v, arena);
+    return s.len && length_before(s, RULE_SIGNS) == s.len ? flagset_quote(s, arena) : SPAN_NONE;
 }
 
-/* Appends JSON in which @ stands for the attribute, and ' for a double quote. */
-static void put(const struct condition *c, const char *json)
+/* True for a date such as 2030-01-31, also with a time. */
+static bool is_date(struct span s)
+{
+    struct span day = span_cut(&s, 'T');
+    return day.len == 10 && is_digits(span_of(day.data, 4)) && day.data[4] == '-' &&
+           day.data[7] == '-';
+}
+
+/* Appends JSON in which @ stands for the attribute, $ for `value`, and ' for a double quote. */
+static void put_with(const struct condition *c, const char *json, struct span value)
 {
     for (; *json; json++)
-        if (*json == '@')
-            buf_span(c->out, c->var);
+        if (*json == '@' || *json == '$')
+            buf_span(c->out, *json == '@' ? c->var : value);
         else
             buf_u8(c->out, *json == '\'' ? '"' : (uint8_t)*json);
+}
+
+static void put(const struct condition *c, const char *json)
+{
+    put_with(c, json, SPAN_NONE);
 }
 
 static void put_comparison(const struct condition *c, const char *operation, struct span value)
@@ -148,6 +163,8 @@ static const char *refuse_ambiguous(const struct condition *c, struct span value
 
 static const char LONG_INTEGER[] =
     "integers above 2^53 are rounded; send such IDs as strings, and put them in double quotes here";
+static const char DATE_ORDER[] =
+    "compare a date with <, <=, > or >=, as in 'x >= DAY and x <= DAY', or \"quote\" it as text";
 
 /* ---- text ---- */
 
@@ -166,19 +183,20 @@ static const char *list_forms(const struct condition *c, struct forms *out)
     buf_open(&b, c->arena->alloc);
     for (struct span rest = c->value; rest.data && !refusal; out->n_values++) {
         struct span item = cut(&rest, SPAN(",")), text = text_of(item, c->arena);
-        bool number = simple_rule_is_integer(item) && !span_is(item, "-0");
-        bool boolean = span_is(item, "true") || span_is(item, "false");
+        bool both = simple_rule_has_two_forms(item), number = both && simple_rule_is_integer(item);
         if (!text.len || (rest.data && !is_word(c, "in,not in")))
             refusal = SYNTAX;
         else if (simple_rule_is_ambiguous(span_from(item, item.data[0] == '-')))
             refusal = refuse_ambiguous(c, item);
         else if (simple_rule_is_long(item))
             refusal = LONG_INTEGER;
+        else if (is_date(item))
+            refusal = DATE_ORDER;
         buf_format(&b, "%c%.*s", b.len ? ',' : '[', SPAN_ARG(text));
-        if (number || boolean)
+        if (both)
             buf_format(&b, ",%.*s", SPAN_ARG(item));
         out->n_numbers += number;
-        out->n_booleans += boolean;
+        out->n_booleans += both && !number;
     }
     buf_u8(&b, ']');
     out->list = arena_take(c->arena, &b);
@@ -209,8 +227,7 @@ static const char *compare_equal(struct condition *c)
         put(c, f.n_numbers ? "{'and':[{'or':[" IS_TEXT ",{'<':[@,0]},{'<':[0,@,1]},{'>':[@,1]},"
                              "{'in':[@,[0,1]]}]},{'!':"
                            : "{'and':[" IS_TEXT ",{'!':");
-        put_comparison(c, "in", f.list);
-        put(c, "}]}");
+        put_with(c, "{'in':[@,$]}}]}", f.list);
     } else if (is_word(c, "=") && !f.n_booleans && !f.n_numbers && !looks_numeric(only)) {
         put_comparison(c, "==", only);
     } else {
@@ -222,8 +239,12 @@ static const char *compare_equal(struct condition *c)
 static const char *compare_part(struct condition *c)
 {
     struct span text = text_of(c->value, c->arena);
-    if (is_word(c, "contains"))
-        buf_format(c->out, "{\"in\":[%.*s,%.*s]}", SPAN_ARG(text), SPAN_ARG(c->var));
+    if (is_word(c, "contains") && simple_rule_has_two_forms(c->value))
+        /* "merge" keeps a number from being sought in text, which fails in flagd for Python. A bare
+         * "or" would be taken for two rules. */
+        put_with(c, "{'and':[{'or':[{'in':['$',@]},{'in':[$,{'merge':[@]}]}]}]}", c->value);
+    else if (is_word(c, "contains"))
+        put_with(c, "{'in':[$,@]}", text);
     else
         put_comparison(c, is_word(c, "starts-with") ? "starts_with" : "ends_with", text);
     return text.len ? NULL : SYNTAX;
@@ -251,15 +272,10 @@ static const char *compare_numbers(struct condition *c)
     put(c, zero || one ? "{'and':[" : "");
     put(c, zero ? "{'or':[{'<':[@,0]},{'>':[@,0]},{'in':['0',{'cat':[@]}]}]}," : "");
     put(c, one ? "{'or':[{'<':[@,1]},{'>':[@,1]},{'in':['1',{'cat':[@]}]}]}," : "");
-    if (is_word(c, "!=")) { /* "!=" would hold for text that is no number. */
-        put(c, "{'or':[");
-        put_comparison(c, "<", c->value);
-        put(c, ",");
-        put_comparison(c, ">", c->value);
-        put(c, "]}");
-    } else {
+    if (is_word(c, "!=")) /* "!=" would hold for text that is no number. */
+        put_with(c, "{'or':[{'<':[@,$]},{'>':[@,$]}]}", c->value);
+    else
         put_comparison(c, is_word(c, "=") ? "==" : c->word, c->value);
-    }
     put(c, zero || one ? "]}" : "");
     return NULL;
 }
@@ -285,26 +301,76 @@ static const char *compare_versions(struct condition *c)
 
 /* ---- dates and times ---- */
 
-/* Appends the time as the shortest ISO 8601 text, which sorts before all longer ones. */
-static void put_time(const struct condition *c, int64_t ms)
+/* Returns the time as the shortest ISO 8601 text, which sorts before all longer ones. */
+static struct span time_text(int64_t ms, struct arena *arena)
 {
     static const int64_t ms_in_2000_years = 5 * INT64_C(146097) * 86400000;
     char text[RFC3339_BYTES];
     rfc3339_format(ms < 0 ? ms + ms_in_2000_years : ms, text);
     text[0] = (char)(ms < 0 ? text[0] - 2 : text[0]);
-    buf_format(c->out, "\"%.*s\"", ms % 60000 ? 19 : ms % 86400000 ? 16 : 10, text);
+    return arena_format_span(arena, "%.*s", ms % 60000 ? 19 : ms % 86400000 ? 16 : 10, text);
+}
+
+/* Appends a condition that holds if `test` does for one of the values, which commas separate. */
+static void put_any(const struct condition *c, const char *test, const char *values)
+{
+    put(c, "{'or':[");
+    for (struct span rest = span_text(values); rest.len; put(c, rest.len ? "," : "]},"))
+        put_with(c, test, span_cut(&rest, ','));
+}
+
+/* Appends a branch of "if" that gives the bound for times with one of these endings. The bound has
+ * a space in place of its T if the attribute does. */
+static void put_bound(const struct condition *c, const char *endings, int64_t ms)
+{
+    struct span text = time_text(ms, c->arena);
+    put_any(c, "{'ends_with':[@,'$']}", endings);
+    if (text.len > 10) {
+        put_with(c, "{'if':[{'starts_with':[@,'$ ']},'$ ", span_of(text.data, 10));
+        put_with(c, "$',", span_from(text, 11));
+    }
+    put_with(c, text.len > 10 ? "'$']}," : "'$',", text);
 }
 
 /* flagd has no operation on times, but times with the same offset sort as text. So the bound is
- * written once for each offset in use, and last for UTC. A date stands for its whole day in UTC,
- * and a time for its whole second. */
-static const char *compare_times(struct condition *c)
+ * written once for each offset in use, and last for a date without a time. A time in another form
+ * gets a bound that it cannot meet: every time sorts after '' and before ':'. */
+static void put_time_comparison(const struct condition *c, int64_t ms)
 {
     static const int16_t offset_minutes[] = {
         -720, -660, -600, -570, -540, -480, -420, -360, -300, -240, -210, -180, -150,
         -120, -60,  60,   120,  180,  210,  240,  270,  300,  330,  345,  360,  390,
         420,  480,  525,  540,  570,  600,  630,  660,  720,  765,  780,  825,  840,
     };
+    struct span utc = time_text(ms, c->arena), unmet = span_text(c->word[0] == '<' ? "" : ":");
+    const char *t = (const char *)utc.data;
+    /* A digit comes first, there is a month, and a time has both a separator and a colon. */
+    put(c,
+        "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},{'or':[{'in':['-0',@]},{'in':['-1',@]}]},"
+        "{'==':[{'in':[':',@]},{'or':[{'in':['T',@]},{'in':[' ',@]}]}]},");
+    put_with(c, "{'$':[@,{'if':[{'in':[':',@]},{'if':[", span_text(unmet.len ? ">=" : "<"));
+    if (utc.len == 19) /* 12:00Z is before 12:00:01, but would sort after it. */
+        put(c, arena_format(c->arena, "{'in':[@,['%.16sZ','%.10s %.5sZ']]},':',", t, t, t + 11));
+    put_bound(c, "Z,+00:00,-00:00,+0000,+00", ms);
+    for (size_t i = 0; i < sizeof(offset_minutes) / sizeof(offset_minutes[0]); i++) {
+        int offset = offset_minutes[i], size = offset < 0 ? -offset : offset, m = size % 60;
+        const char *h = arena_format(c->arena, "%c%02d", offset < 0 ? '-' : '+', size / 60);
+        put_bound(c, arena_format(c->arena, "%s:%02d,%s%02d,%s", h, m, h, m, m ? "" : h),
+                  ms + offset * INT64_C(60000));
+    }
+    put_any(
+        c, "{'in':['$',@]}",
+        "+,-00:,-01:,-02:,-03:,-04:,-05:,-06:,-07:,-08:,-09:,-10:,-11:,-12:,"
+        " 0:, 1:, 2:, 3:, 4:, 5:, 6:, 7:, 8:, 9:"); /* another offset, or an hour of one digit */
+    put_with(c, "'$',", unmet);
+    put_bound(c, "0,1,2,3,4,5,6,7,8,9", ms); /* A time without an offset is in UTC. */
+    put_with(c, "'$']},", unmet);
+    put_with(c, "'$']}]}]}", utc);
+}
+
+/* A date stands for its whole day in UTC, and a time for its whole second. */
+static const char *compare_times(struct condition *c)
+{
     struct span s = c->value;
     bool day = s.len == 10;
     int64_t ms;
@@ -316,20 +382,8 @@ static const char *compare_times(struct condition *c)
         span_starts(s, SPAN("9999")))
         return "write a date like 2030-01-31, or a time with its offset like 2030-01-31T12:00:00Z";
     if (!is_word(c, "<,<=,>,>="))
-        return "dates are compared with <, <=, > or >=";
-    ms += !is_word(c, ">,<=") ? 0 : day ? 86400000 : 1000;
-    put(c, "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},"
-           "{'or':[{'in':['-0',@]},{'in':['-1',@]}]},"); /* a digit first, and a month */
-    put(c, c->word[0] == '<' ? "{'<':[@,{'if':[" : "{'>=':[@,{'if':[");
-    for (size_t i = 0; i < sizeof(offset_minutes) / sizeof(offset_minutes[0]); i++) {
-        int offset = offset_minutes[i], size = offset < 0 ? -offset : offset;
-        put(c, "{'ends_with':[@,");
-        buf_format(c->out, "\"%c%02d:%02d\"]},", offset < 0 ? '-' : '+', size / 60, size % 60);
-        put_time(c, ms + offset * INT64_C(60000));
-        put(c, ",");
-    }
-    put_time(c, ms);
-    put(c, "]}]}]}");
+        return DATE_ORDER;
+    put_time_comparison(c, ms + (!is_word(c, ">,<=") ? 0 : day ? 86400000 : 1000));
     return NULL;
 }
 
@@ -442,7 +496,7 @@ void flagset_write_users(const struct fval *users, struct buf *out)
         struct span id = fval_span(&users->items[i]);
         buf_text(out, i ? "," : "");
         fval_write(&users->items[i], out);
-        if (simple_rule_is_integer(id) && !simple_rule_is_long(id) && !span_is(id, "-0"))
+        if (simple_rule_is_integer(id) && simple_rule_has_two_forms(id))
             buf_format(out, ",%.*s", SPAN_ARG(id));
     }
     buf_u8(out, ']');

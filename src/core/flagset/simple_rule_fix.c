@@ -41,7 +41,7 @@ static bool fix_comparison(struct fixing *f, const struct fval *rule)
         rounded |= in->items[1].items[i].type == FVAL_NUMBER &&
                    simple_rule_is_long(fval_span(&in->items[1].items[i - 1]));
     if (in && !rounded) {
-        buf_span(&f->json, flagset_edit(rule, NULL, 0, f->arena));
+        buf_span(&f->json, flagset_json(rule, f->arena));
         return true;
     }
     struct wrong_rule *w = *f->end = ARENA_NEW(f->arena, struct wrong_rule);
@@ -52,7 +52,7 @@ static bool fix_comparison(struct fixing *f, const struct fval *rule)
         w->correction = simple_rule_join(&s, f->arena);
     if (w->correction.len)
         return !flagset_parse_rule(w->correction, SPAN_NONE, f->arena, &f->json);
-    buf_span(&f->json, flagset_edit(rule, NULL, 0, f->arena));
+    buf_span(&f->json, flagset_json(rule, f->arena));
     return true;
 }
 
@@ -62,7 +62,7 @@ static bool fix_generated(struct fixing *f, const struct fval *rule)
     const struct fval *all = flagset_arguments(rule, "and");
     const struct fval *parts = all ? all : flagset_arguments(rule, "or");
     if (simple_rule_describe(rule, SPAN_NONE, f->arena).len) {
-        buf_span(&f->json, flagset_edit(rule, NULL, 0, f->arena));
+        buf_span(&f->json, flagset_json(rule, f->arena));
         return true;
     }
     if (!parts)
@@ -77,14 +77,6 @@ static bool fix_generated(struct fixing *f, const struct fval *rule)
     return true;
 }
 
-static void put_unchanged(struct fixing *f, const struct fval *v)
-{
-    if (v->type == FVAL_OBJECT)
-        buf_span(&f->json, flagset_edit(v, NULL, 0, f->arena));
-    else
-        fval_write(v, &f->json);
-}
-
 static void fix_condition(struct fixing *f, const struct fval *rule)
 {
     struct wrong_rule **end = f->end;
@@ -93,7 +85,7 @@ static void fix_condition(struct fixing *f, const struct fval *rule)
         return;
     *(f->end = end) = NULL;
     f->json.len = len;
-    put_unchanged(f, rule);
+    buf_span(&f->json, flagset_json(rule, f->arena));
 }
 
 /* The steps of a flag are a chain of "if". */
@@ -101,7 +93,7 @@ static void fix_steps(struct fixing *f, const struct fval *rule)
 {
     const struct fval *steps = flagset_arguments(rule, "if");
     if (!steps) {
-        put_unchanged(f, rule);
+        buf_span(&f->json, flagset_json(rule, f->arena));
         return;
     }
     buf_text(&f->json, "{\"if\":[");

@@ -20,5 +20,6 @@ struct span simple_rule_join(const struct spelling *s, struct arena *arena);
 struct span simple_rule_describe(const struct fval *rule, struct span project, struct arena *arena);
 
 bool simple_rule_is_integer(struct span text);
+bool simple_rule_has_two_forms(struct span text); /* such as 42 or true: also sent as text */
 bool simple_rule_is_long(struct span text);      /* an integer that a double may not hold */
 bool simple_rule_is_ambiguous(struct span text); /* such as 17.4: a number and a version */

@@ -4,36 +4,23 @@
 #include "base/text.h"
 #include "core/flagset/simple_rule_int.h"
 
-static struct span quoted(struct span text, struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    jdoc_write_text(text, &b);
-    return arena_take(arena, &b);
-}
-
 static struct span word_of(struct span text, const char *signs, struct arena *arena)
 {
     bool plain = text.len && !ascii_has_control_char(text);
     for (size_t i = 0; plain && i < text.len; i++)
         plain = !strchr(signs, text.data[i]);
-    return plain ? text : quoted(text, arena);
-}
-
-static bool is_boolean(struct span text)
-{
-    return span_is(text, "true") || span_is(text, "false");
+    return plain ? text : flagset_quote(text, arena);
 }
 
 /* Quotes show that a value is text although it looks like a number, a version or a boolean. With
  * `either`, the value also stands for its integer or boolean. */
 static struct span value_of(struct span text, bool either, struct arena *arena)
 {
-    if (either &&
-        (is_boolean(text) || (simple_rule_is_integer(text) && !simple_rule_is_long(text))))
+    if (either && simple_rule_has_two_forms(text))
         return text;
-    bool typed = is_boolean(text) || (text.len && strchr("-0123456789", text.data[0]));
-    return typed ? quoted(text, arena) : word_of(text, RULE_SIGNS, arena);
+    bool typed =
+        simple_rule_has_two_forms(text) || (text.len && strchr("-0123456789", text.data[0]));
+    return typed ? flagset_quote(text, arena) : word_of(text, RULE_SIGNS, arena);
 }
 
 static bool spell_list(const struct fval *list, bool negated, struct arena *arena,
@@ -173,7 +160,7 @@ static struct span spell_segment(const struct fval *rule, struct span project, s
     struct span name = fval_span(ref), own = ARENA_JOIN(arena, project, SPAN("."));
     bool plain = project.len ? span_starts(name, own) : span_contains(name, own);
     return ARENA_JOIN(arena, span_text(negated ? "not segment " : "segment "),
-                      plain ? word_of(name, RULE_SIGNS, arena) : quoted(name, arena));
+                      plain ? word_of(name, RULE_SIGNS, arena) : flagset_quote(name, arena));
 }
 
 struct span simple_rule_describe(const struct fval *rule, struct span project, struct arena *arena)
@@ -187,10 +174,13 @@ struct span simple_rule_describe(const struct fval *rule, struct span project, s
     struct spelling s;
     if (!simple_rule_spell(sides && sides->n ? sides->items : last, arena, &s))
         return SPAN_NONE;
-    s.word = sides ? SPAN("!=") : s.word;
+    s.word = sides && s.type ? SPAN("!=") : s.word;
     if (generates(text = simple_rule_join(&s, arena), rule, project, arena))
         return text;
-    s.word = SPAN("in"); /* A list of one word differs from "=". */
+    if (span_is(s.word, "contains"))
+        s.value = flagset_quote(s.value, arena); /* It matches only text. */
+    else
+        s.word = SPAN("in"); /* A list of one word differs from "=". */
     return generates(text = simple_rule_join(&s, arena), rule, project, arena) ? text : SPAN_NONE;
 }
 

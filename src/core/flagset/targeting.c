@@ -12,11 +12,12 @@ struct plan {
     struct fval def;
     const struct fval *variants;
     struct span on, off, fallback; /* names of variants; empty if there is none */
-    bool shorthand;
+    bool shorthand, is_unleash;
     /* In a flag without `on`: the variant that stands in for it, and the one to replace that. */
     struct span chosen, renamed;
     struct span first_result; /* the variant of the first step */
     struct span users, rules; /* the steps that give `on`, as JSON, each followed by a comma */
+    struct span steps;        /* all steps in their order, in the same form */
     uint32_t n_users, n_rules, n_others;
     const struct fval *rule, *rest; /* the last rule's condition; the result if no step matches */
     const struct fval *split;       /* the arguments of `rest`, if that is a split */
@@ -42,8 +43,7 @@ const struct fval *flagset_arguments(const struct fval *rule, const char *name)
     return list && rule->n == 1 && list->type == FVAL_LIST ? list : NULL;
 }
 
-/* Unlike fval_write, this keeps the digits of a rule's numbers. */
-static struct span json_of(const struct fval *v, struct arena *arena)
+struct span flagset_json(const struct fval *v, struct arena *arena)
 {
     struct buf b;
     if (v->type == FVAL_OBJECT)
@@ -53,9 +53,10 @@ static struct span json_of(const struct fval *v, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-static struct span quoted(struct span text, struct arena *arena)
+struct span flagset_quote(struct span text, struct arena *arena)
 {
-    return json_of(&(struct fval){ FVAL_TEXT, .n = (uint32_t)text.len, .text = text.data }, arena);
+    return flagset_json(&(struct fval){ FVAL_TEXT, .n = (uint32_t)text.len, .text = text.data },
+                        arena);
 }
 
 static bool means_on(const struct plan *p, struct span name)
@@ -122,12 +123,20 @@ uint32_t flagset_count_users(const struct fval *list)
     return n;
 }
 
-static void read_step(struct plan *p, const struct fval *step, struct buf *users, struct buf *rules,
+struct step_lists {
+    struct buf users, rules, all;
+};
+
+static void read_step(struct plan *p, const struct fval *step, struct step_lists *out,
                       struct arena *arena)
 {
     const struct fval *in = flagset_arguments(step, "in");
     bool listed = in && in->n == 2 && in->items[1].type == FVAL_LIST &&
                   span_is(text_of(field(&in->items[0], "var")), "targetingKey");
+    struct span result =
+        p->renamed.len ? flagset_quote(p->renamed, arena) : flagset_json(step + 1, arena);
+    struct span json = ARENA_JOIN(arena, flagset_json(step, arena), SPAN(","), result, SPAN(","));
+    buf_span(&out->all, json);
     p->first_result = p->first_result.len ? p->first_result : fval_span(&step[1]);
     if (!means_on(p, fval_span(&step[1]))) {
         p->n_others++;
@@ -137,26 +146,25 @@ static void read_step(struct plan *p, const struct fval *step, struct buf *users
     p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
-    buf_span(listed ? users : rules,
-             ARENA_JOIN(arena, json_of(step, arena), SPAN(","),
-                        p->renamed.len ? quoted(p->renamed, arena) : json_of(step + 1, arena),
-                        SPAN(",")));
+    buf_span(listed ? &out->users : &out->rules, json);
 }
 
 static void read_steps(struct plan *p, struct arena *arena)
 {
-    struct buf users, rules;
-    buf_open(&users, arena->alloc);
-    buf_open(&rules, arena->alloc);
+    struct step_lists lists;
+    buf_open(&lists.users, arena->alloc);
+    buf_open(&lists.rules, arena->alloc);
+    buf_open(&lists.all, arena->alloc);
     for (const struct fval *list; (list = flagset_arguments(p->rest, "if")) != NULL;) {
         uint32_t i = 0;
         for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
-            read_step(p, &list->items[i], &users, &rules, arena);
+            read_step(p, &list->items[i], &lists, arena);
         i += i + 1 < list->n;
         p->rest = i < list->n && list->items[i].type != FVAL_NULL ? &list->items[i] : NULL;
     }
-    p->users = arena_take(arena, &users);
-    p->rules = arena_take(arena, &rules);
+    p->users = arena_take(arena, &lists.users);
+    p->rules = arena_take(arena, &lists.rules);
+    p->steps = arena_take(arena, &lists.all);
     read_rest(p);
 }
 
@@ -169,6 +177,8 @@ static bool read_plan_for(struct span definition, struct span chosen, struct spa
         return false;
     const struct fval *rule = field(&p->def, "targeting"), *users = field(&p->def, "target_users"),
                       *share = field(&p->def, "percentage");
+    const struct fval *hash = field(&p->def, "bucketing"), *algorithm = field(hash, "algorithm");
+    p->is_unleash = span_starts(text_of(algorithm ? algorithm : hash), SPAN("unleash"));
     p->rest = rule && rule->n ? rule : NULL;
     p->shorthand = users || share || (!p->rest && !field(&p->def, "variants"));
     read_variants(p);
@@ -313,7 +323,7 @@ static struct span name_entry(const struct fval *v, struct arena *arena)
 {
     struct span words =
         v->type == FVAL_TEXT ? fval_span(v) : flagset_describe_rule(v, SPAN_NONE, arena);
-    return words.len ? words : json_of(v, arena);
+    return words.len ? words : flagset_json(v, arena);
 }
 
 const char *flagset_dropped_entries(struct span before, struct span after, bool rules,
@@ -355,12 +365,10 @@ const char *flagset_dropped_entries(struct span before, struct span after, bool 
  * take the total weight as their modulus, so the total changes only for the others. */
 static struct span split_for(const struct plan *p, double percentage, struct arena *arena)
 {
-    const struct fval *hash = field(&p->def, "bucketing");
     const struct fval *first = p->split ? &p->split->items[p->split->n - 2] : NULL;
     double total = first ? p->total : WHOLE, exact = percentage * total / 100;
-    hash = field(hash, "algorithm") ? field(hash, "algorithm") : hash;
     if (first && (total > INT32_MAX || exact != (double)(int64_t)exact)) {
-        if (span_starts(text_of(hash), SPAN("unleash")))
+        if (p->is_unleash)
             return SPAN_NONE;
         total = WHOLE, exact = percentage * 100;
     }
@@ -368,13 +376,13 @@ static struct span split_for(const struct plan *p, double percentage, struct are
     double on = (double)(int64_t)(exact + 0.999999);
     struct span a = first ? fval_span(first[0].items) : p->on,
                 b = first ? fval_span(first[1].items) : p->off;
-    struct span by = first && p->split->n > 2 ? json_of(p->split->items, arena) : SPAN_NONE;
+    struct span by = first && p->split->n > 2 ? flagset_json(p->split->items, arena) : SPAN_NONE;
     if (!b.len || means_on(p, a) == means_on(p, b))
         return SPAN_NONE;
     double weight = means_on(p, a) ? on : total - on;
     return arena_format_span(arena, "{\"fractional\":[%.*s%s[%.*s,%.15g],[%.*s,%.15g]]}",
-                             SPAN_ARG(by), by.len ? "," : "", SPAN_ARG(quoted(a, arena)), weight,
-                             SPAN_ARG(quoted(b, arena)), total - weight);
+                             SPAN_ARG(by), by.len ? "," : "", SPAN_ARG(flagset_quote(a, arena)),
+                             weight, SPAN_ARG(flagset_quote(b, arena)), total - weight);
 }
 
 /* True if the split is the one that split_for would make anew, so that nothing is lost with it. */
@@ -391,23 +399,24 @@ static bool is_ordinary_split(const struct plan *p)
 static struct span rest_for(const struct plan *p, double percentage, struct arena *arena)
 {
     if (percentage == 100 && is_ordinary_split(p)) /* A split would need a targeting key. */
-        return quoted(p->on, arena);
+        return flagset_quote(p->on, arena);
     bool by_default = percentage == 0 || (percentage == 100 && means_on(p, p->fallback));
     if (percentage == p->percentage && (p->rest || by_default))
-        return p->rest ? json_of(p->rest, arena) : SPAN("null");
+        return p->rest ? flagset_json(p->rest, arena) : SPAN("null");
     if (p->percentage < 0 || (p->split && p->n_parts != 2) || (p->shorthand && !p->fallback.len))
         return SPAN_NONE;
     if (!p->split && percentage == 0)
-        return means_on(p, p->fallback) ? quoted(p->off, arena) : SPAN("null");
-    return !p->split && percentage == 100 ? quoted(p->on, arena) : split_for(p, percentage, arena);
+        return means_on(p, p->fallback) ? flagset_quote(p->off, arena) : SPAN("null");
+    return !p->split && percentage == 100 ? flagset_quote(p->on, arena)
+                                          : split_for(p, percentage, arena);
 }
 
-static bool is_list_of_texts(const struct jdoc *list)
+static bool has_only_texts(const struct jdoc *list)
 {
-    bool texts = list->type == JDOC_ARRAY;
-    for (uint32_t i = 0; texts && i < list->n; i++)
-        texts = list->items[i].type == JDOC_STRING && list->items[i].text.len;
-    return texts;
+    for (uint32_t i = 0; list && i < list->n; i++)
+        if (list->items[i].type != JDOC_STRING || !list->items[i].text.len)
+            return false;
+    return true;
 }
 
 struct update {
@@ -424,11 +433,10 @@ static const char *read_update(const struct jdoc *change, struct arena *arena, s
                           .rules = jdoc_get(change, "rules"),
                           .weights = jdoc_get(change, "weights"),
                           .gets = jdoc_get(change, "gets") };
-    if (share &&
-        (share->type != JDOC_NUMBER || fval_read(share->text, arena, &u->share, why) != ERR_OK ||
-         u->share.number < 0 || u->share.number > 100))
+    if (share && (fval_read(share->text, arena, &u->share, why) != ERR_OK || u->share.number < 0 ||
+                  u->share.number > 100))
         return "the percentage must be a number from 0 to 100";
-    if ((u->users && !is_list_of_texts(u->users)) || (u->rules && !is_list_of_texts(u->rules)))
+    if (!has_only_texts(u->users) || !has_only_texts(u->rules))
         return "users and rules must be lists of strings, none of them empty";
     return share && u->weights ? "give a percentage or weights, not both" : NULL;
 }
@@ -437,7 +445,7 @@ static const char *read_update(const struct jdoc *change, struct arena *arena, s
 static const char *update_steps(struct plan *p, const struct update *u, struct span users,
                                 struct arena *arena)
 {
-    struct span then = ARENA_JOIN(arena, SPAN(","), quoted(p->on, arena), SPAN(","));
+    struct span then = ARENA_JOIN(arena, SPAN(","), flagset_quote(p->on, arena), SPAN(","));
     const char *refusal = NULL;
     struct buf b;
     if (u->users || p->shorthand)
@@ -455,7 +463,6 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
     return refusal;
 }
 
-#define DAMAGED "the flag's definition is damaged; write it again"
 #define EDIT_IT "; edit it in the web UI, or as JSON with confman flag get and confman flag set"
 
 /* Returns the rule for the steps, each followed by a comma, and the result for all others. */
@@ -483,7 +490,7 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
     if (!p->variants)
         edits[n++] = (struct edit){ "variants", SPAN("{\"on\":true,\"off\":false}") };
     if (p->fallback.len && !field(stored, "defaultVariant"))
-        edits[n++] = (struct edit){ "defaultVariant", quoted(p->fallback, arena) };
+        edits[n++] = (struct edit){ "defaultVariant", flagset_quote(p->fallback, arena) };
     *out = flagset_edit(stored, edits, n, arena);
     return NULL;
 }
@@ -499,7 +506,7 @@ const char *flagset_expand_shorthands(struct span *definition, struct arena *are
 {
     struct plan p;
     if (!read_plan(*definition, arena, &p))
-        return DAMAGED;
+        return FLAG_DAMAGED;
     if (!p.shorthand)
         return NULL;
     const struct fval_member *listed = flagset_member(&p.def, "target_users");
@@ -517,9 +524,7 @@ static void put_weight(const struct jdoc *weight, struct buf *out)
 static const char *check_weights(const struct plan *p, const struct jdoc *weights,
                                  struct arena *arena, const struct jdoc **only)
 {
-    const struct fval *hash = field(&p->def, "bucketing");
     int64_t weight, total = 0;
-    hash = field(hash, "algorithm") ? field(hash, "algorithm") : hash;
     for (const struct jdoc *w = weights->items; w < weights->items + weights->n; w++) {
         if (!fval_find(p->variants, w->name))
             return arena_format(arena, "the flag has no variant \"%.*s\"; add it with --variant",
@@ -529,7 +534,7 @@ static const char *check_weights(const struct plan *p, const struct jdoc *weight
         *only = !weight ? *only : total ? NULL : w;
         total += weight;
     }
-    if (p->split && span_starts(text_of(hash), SPAN("unleash")) && (double)total != p->total)
+    if (p->split && p->is_unleash && (double)total != p->total)
         return arena_format(
             arena,
             "with Unleash's hash, the weights must still add up to %g, or all users are dealt anew",
@@ -545,7 +550,7 @@ static struct span split_by_weights(const struct plan *p, const struct jdoc *wei
     bool *placed = ARENA_ARRAY(arena, bool, weights->n + 1);
     struct buf b;
     if (only && !p->split)
-        return quoted(only->name, arena);
+        return flagset_quote(only->name, arena);
     buf_open(&b, arena->alloc);
     for (uint32_t i = 0; p->split && i < p->split->n; i++) {
         const struct fval *part = &p->split->items[i];
@@ -553,7 +558,7 @@ static struct span split_by_weights(const struct plan *p, const struct jdoc *wei
                                    ? jdoc_member(weights, fval_span(part->items))
                                    : NULL;
         if (part->type != FVAL_LIST && i == 0)
-            buf_span(&b, json_of(part, arena));
+            buf_span(&b, flagset_json(part, arena));
         if (w && !placed[w->place])
             put_weight(w, &b), placed[w->place] = true;
     }
@@ -562,7 +567,7 @@ static struct span split_by_weights(const struct plan *p, const struct jdoc *wei
             put_weight(&weights->items[i], &b);
     struct span parts = arena_take(arena, &b);
     if (only && parts.data[0] == '[' && !field(field(&p->def, "bucketing"), "algorithm"))
-        return quoted(only->name, arena);
+        return flagset_quote(only->name, arena);
     return ARENA_JOIN(arena, SPAN("{\"fractional\":["), parts, SPAN("]}"));
 }
 
@@ -573,25 +578,14 @@ static const char *update_weights(struct span *definition, const struct jdoc *we
     const struct jdoc *only = NULL;
     const char *refusal = flagset_expand_shorthands(definition, arena);
     struct plan p;
-    struct buf b;
     if (refusal || !read_plan(*definition, arena, &p))
-        return refusal ? refusal : DAMAGED;
+        return refusal ? refusal : FLAG_DAMAGED;
     if (p.percentage < 0)
         return "this flag's rule cannot take weights" EDIT_IT;
     if ((refusal = check_weights(&p, weights, arena, &only)) != NULL)
         return refusal;
-    buf_open(&b, arena->alloc);
-    for (const struct fval *rule = field(&p.def, "targeting"), *list;
-         (list = flagset_arguments(rule, "if")) != NULL;) {
-        uint32_t i = 0;
-        for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
-            buf_span(&b, ARENA_JOIN(arena, json_of(&list->items[i], arena), SPAN(","),
-                                    json_of(&list->items[i + 1], arena), SPAN(",")));
-        i += i + 1 < list->n;
-        rule = i < list->n ? &list->items[i] : NULL;
-    }
-    struct edit edit = { "targeting", chain_of(arena_take(arena, &b),
-                                               split_by_weights(&p, weights, only, arena), arena) };
+    struct edit edit = { "targeting",
+                         chain_of(p.steps, split_by_weights(&p, weights, only, arena), arena) };
     *definition = flagset_edit(&p.def, &edit, 1, arena);
     return NULL;
 }
@@ -602,14 +596,22 @@ static const char *choose_variant(struct plan *p, const struct update *u, struct
 {
     struct span gets = u->gets ? u->gets->text : p->first_result;
     if (p->on.len)
-        return u->gets ? "this flag's users and rules get its variant \"on\"; leave out --gets"
-                       : NULL;
+        return u->gets && !span_equal(gets, p->on)
+                   ? "this flag's users and rules get its variant \"on\"; leave out --gets"
+                   : NULL;
     if (u->share.type == FVAL_NUMBER)
         return "this flag has no variant \"on\"; use --weights, or the web UI";
     if (!fval_find(p->variants, gets))
         return "name the variant that the users and rules get, with --gets; confman flag get shows "
                "them";
     (void)read_plan_for(text, p->first_result.len ? p->first_result : gets, gets, arena, p);
+    bool keeps_a_part = u->users ? !u->rules && p->n_rules : u->rules && p->listed;
+    if (keeps_a_part && !span_equal(gets, p->chosen))
+        return arena_format(arena,
+                            "the flag's %s get \"%.*s\", and --gets names one variant for users "
+                            "and rules; give it alone to change both. Or use the web UI",
+                            u->users ? "rules" : "users",
+                            SPAN_ARG(utf8_truncate(p->chosen, WORDS_MAX)));
     p->on = gets;
     p->split = NULL; /* The result for all others stays as it is. */
     p->percentage = p->rest ? -1 : 0;
@@ -623,7 +625,7 @@ static const char *update_steps_and_share(struct span *definition, const struct 
     struct fval stored;
     struct plan p;
     if (!flagset_read(*definition, arena, &stored) || !read_plan(on, arena, &p))
-        return DAMAGED;
+        return FLAG_DAMAGED;
     const char *refusal = choose_variant(&p, u, on, arena);
     if (refusal || p.n_others)
         return refusal ? refusal : "this flag's steps give different variants" EDIT_IT;
@@ -635,9 +637,10 @@ static const char *update_steps_and_share(struct span *definition, const struct 
         return refusal;
     if (!stays_short(&p, percentage))
         return write_targeting(&p, &stored, percentage, arena, definition);
-    struct edit edits[] = { { "percentage",
-                              json_of(&(struct fval){ FVAL_NUMBER, .number = percentage }, arena) },
-                            { "target_users", users } };
+    struct edit edits[] = {
+        { "percentage", flagset_json(&(struct fval){ FVAL_NUMBER, .number = percentage }, arena) },
+        { "target_users", users }
+    };
     *definition = flagset_edit(&stored, edits, 2, arena);
     return NULL;
 }

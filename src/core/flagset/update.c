@@ -5,8 +5,6 @@
 #include "core/flagset/switch.h"
 #include "core/flagset/targeting.h"
 
-#define DAMAGED "the flag's definition is damaged; write it again"
-
 enum part { VARIANTS = 1, TARGETING = 2, OTHER = 4 };
 
 static const struct update_field {
@@ -40,42 +38,43 @@ bool flagset_is_update_field(struct span name)
     return find_field(name) != NULL;
 }
 
-static struct span with_field(struct span definition, const char *name, struct span value,
-                              struct arena *arena)
+/* Sets a field of the definition or of its metadata. An empty value removes the field. */
+static void set_field(struct span *definition, bool in_metadata, struct edit edit,
+                      struct arena *arena)
 {
     struct fval def;
-    return flagset_read(definition, arena, &def)
-               ? flagset_edit(&def, &(struct edit){ name, value }, 1, arena)
-               : definition;
+    if (!flagset_read(*definition, arena, &def))
+        return;
+    if (in_metadata) {
+        struct span all = flagset_edit(fval_find(&def, SPAN("metadata")), &edit, 1, arena);
+        edit = (struct edit){ "metadata", span_is(all, "{}") ? SPAN_NONE : all };
+    }
+    *definition = flagset_edit(&def, &edit, 1, arena);
 }
 
-/* A new flag starts with its off variant, or else with the first one that does not mean "on". */
-static struct span first_default(struct span definition, const struct jdoc *change,
-                                 struct arena *arena)
+static bool is_gets(const struct jdoc *change, struct span name)
+{
+    return jdoc_get(change, "gets") && span_equal(name, jdoc_get_text(change, "gets"));
+}
+
+/* A new flag's default is its off variant, or else the first that does not mean "on". It is never
+ * the variant of the users and rules, and a flag that has these must leave only one choice. */
+static const char *choose_default(const struct jdoc *change, struct span *out)
 {
     const struct jdoc *all = jdoc_get(change, "variants"), *off = jdoc_get(change, "off_variant");
-    struct span name = off ? off->text : jdoc_get(all, "off") ? SPAN("off") : SPAN_NONE;
-    struct buf b;
-    for (const struct jdoc *v = all->items; !name.data && v < all->items + all->n; v++)
-        if (v->type == JDOC_BOOL ? !v->truth : !span_is(v->name, "on"))
-            name = v->name;
-    if (!name.data)
-        return definition;
-    buf_open(&b, arena->alloc);
-    jdoc_write_text(name, &b);
-    return with_field(definition, "defaultVariant", arena_take(arena, &b), arena);
-}
-
-static struct span with_off_variant(struct span definition, const struct jdoc *name,
-                                    struct arena *arena)
-{
-    struct edit edit = { FLAG_OFF_VARIANT, jdoc_serialize(name, arena) };
-    struct fval def;
-    if (!flagset_read(definition, arena, &def))
-        return definition;
-    edit = (struct edit){ "metadata",
-                          flagset_edit(fval_find(&def, SPAN("metadata")), &edit, 1, arena) };
-    return flagset_edit(&def, &edit, 1, arena);
+    bool has_steps = jdoc_get(change, "users") || jdoc_get(change, "rules");
+    *out = off ? off->text : jdoc_get(all, "off") ? SPAN("off") : SPAN_NONE;
+    if (out->data && !is_gets(change, *out))
+        return NULL;
+    uint32_t n = 0;
+    for (const struct jdoc *v = all->items; v < all->items + all->n; v++)
+        if ((v->type == JDOC_BOOL ? !v->truth : !span_is(v->name, "on")) &&
+            !is_gets(change, v->name) && !n++)
+            *out = v->name;
+    return n == 1 || !(jdoc_get(change, "gets") || (has_steps && n))
+               ? NULL
+               : "say which variant the users and rules get, with --gets, and which all others "
+                 "get, with --default-variant";
 }
 
 static bool has_variant(const struct fval *variants, struct span name)
@@ -110,37 +109,51 @@ static const char *update_variants(struct span *definition, const struct jdoc *c
     const struct jdoc *first = jdoc_get(change, "default_variant");
     const struct jdoc *off = jdoc_get(change, "off_variant");
     bool is_new = !definition->len;
+    struct span name = first ? first->text : SPAN_NONE;
+    const char *refusal = NULL;
     if (is_new)
         *definition = variants ? SPAN("{}") : SPAN("{\"percentage\":0}");
-    const char *refusal = (variants && !is_new) || (first && !(variants && is_new))
-                              ? flagset_expand_shorthands(definition, arena)
-                              : NULL;
+    if (variants && is_new)
+        refusal = first ? NULL : choose_default(change, &name);
+    else if (variants || first)
+        refusal = flagset_expand_shorthands(definition, arena);
     if (refusal)
         return refusal;
     if (variants)
-        *definition = with_field(*definition, "variants", jdoc_serialize(variants, arena), arena);
-    if (first)
-        *definition =
-            with_field(*definition, "defaultVariant", jdoc_serialize(first, arena), arena);
-    else if (variants && is_new)
-        *definition = first_default(*definition, change, arena);
+        set_field(definition, false, (struct edit){ "variants", jdoc_serialize(variants, arena) },
+                  arena);
+    if (name.data)
+        set_field(definition, false, (struct edit){ "defaultVariant", flagset_quote(name, arena) },
+                  arena);
     if (off)
-        *definition = with_off_variant(*definition, off, arena);
+        set_field(definition, true, (struct edit){ FLAG_OFF_VARIANT, jdoc_serialize(off, arena) },
+                  arena);
+    /* A flag without an off variant would get its default as that. */
+    if (variants && first && is_gets(change, name) && !flagset_off_variant(*definition, arena).data)
+        return "name the variant that everybody gets while the flag is off, with --off-variant";
     return check_names(*definition, arena);
 }
 
-/* Metadata is sent with every evaluation, so a description goes there only if it is there now. */
-static const char *update_description(struct span *definition, const struct jdoc *text,
-                                      struct arena *arena)
+static const char *update_notes(struct span *definition, const struct jdoc *change,
+                                struct arena *arena)
 {
-    struct edit edit = { "description", text->text.len ? jdoc_serialize(text, arena) : SPAN_NONE };
+    const struct jdoc *text = jdoc_get(change, "description"),
+                      *mark = jdoc_get(change, FLAG_PUBLIC);
     struct fval def;
-    if (!flagset_read(definition->len ? *definition : SPAN("{\"percentage\":0}"), arena, &def))
-        return DAMAGED;
-    const struct fval *metadata = fval_find(&def, SPAN("metadata"));
-    if (fval_find(metadata, SPAN("description")) && !fval_find(&def, SPAN("description")))
-        edit = (struct edit){ "metadata", flagset_edit(metadata, &edit, 1, arena) };
-    *definition = flagset_edit(&def, &edit, 1, arena);
+    if (!definition->len && !text)
+        return "there is no such flag; to create it, also say who gets it, such as a percentage";
+    *definition = definition->len ? *definition : SPAN("{\"percentage\":0}");
+    if (!flagset_read(*definition, arena, &def))
+        return FLAG_DAMAGED;
+    /* Every evaluation sends the metadata, so a description goes there only if it is there now. */
+    bool in_metadata = fval_find(fval_find(&def, SPAN("metadata")), SPAN("description")) &&
+                       !fval_find(&def, SPAN("description"));
+    struct span json = text && text->text.len ? jdoc_serialize(text, arena) : SPAN_NONE;
+    if (text)
+        set_field(definition, in_metadata, (struct edit){ "description", json }, arena);
+    if (mark)
+        set_field(definition, true,
+                  (struct edit){ FLAG_PUBLIC, span_text(mark->truth ? "true" : "") }, arena);
     return NULL;
 }
 
@@ -166,10 +179,8 @@ const char *flagset_update(struct span *definition, const struct jdoc *change, s
         refusal = update_variants(definition, change, arena);
     if (!refusal && parts & TARGETING)
         refusal = flagset_update_targeting(definition, change, project, arena);
-    if (!refusal && jdoc_get(change, "description"))
-        refusal = update_description(definition, jdoc_get(change, "description"), arena);
-    if (!refusal)
-        refusal = flagset_update_public(definition, change, arena);
+    if (!refusal && parts & OTHER)
+        refusal = update_notes(definition, change, arena);
     if (!refusal && reopens)
         *definition = flagset_keep_off(before, *definition, true, arena);
     return refusal;

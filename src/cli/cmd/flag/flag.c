@@ -339,9 +339,7 @@ static int put_definition(const struct options *o, struct buf *path, struct span
 static bool switches_off(struct span text)
 {
     json_t *definition = json_loadb((const char *)text.data, text.len, 0, NULL);
-    bool off = jsonr_get_bool(definition, "kill") ||
-               json_is_false(json_object_get(definition, "enabled")) ||
-               span_is(jsonr_get_text(definition, "state"), "DISABLED");
+    bool off = strcmp(state_of(definition), "ENABLED") != 0;
     json_decref(definition);
     return off;
 }
@@ -438,6 +436,16 @@ static int run_delete(const struct options *o, struct arena *arena)
 
 /* ---- evaluating ---- */
 
+/* True for a word such as 17.10 or a long ID, which a double would spell differently. */
+static bool loses_spelling(const char *word)
+{
+    char *end, again[32];
+    double number = strtod(word, &end);
+    bool exact = number > -0x1p53 && number < 0x1p53;
+    snprintf(again, sizeof(again), "%.*g", exact && !strchr(word, '.') ? 16 : 15, number);
+    return !*end && strcmp(word, again) != 0;
+}
+
 /* MEMBER=VALUE; the value is JSON if it is, but who is asked about has a text as its key. */
 static int add_member(json_t *context, const char *word)
 {
@@ -449,7 +457,8 @@ static int add_member(json_t *context, const char *word)
             EXIT_USAGE, "flag: \"%s\" is not MEMBER=VALUE; describe the user like targetingKey=ann",
             word);
     bool key = strncmp(word, "targetingKey=", (size_t)(equals - word) + 1) == 0;
-    if (key || jsonr_read_lossless(span_text(equals + 1), &value, why) != ERR_OK)
+    if (key || loses_spelling(equals + 1) ||
+        jsonr_read_lossless(span_text(equals + 1), &value, why) != ERR_OK)
         value = jsonr_new_string(span_text(equals + 1));
     if (!value)
         return cli_error(EXIT_USAGE, "flag: the value of \"%s\" is not UTF-8", word);
@@ -597,9 +606,8 @@ static const struct cli_verb flag_verbs[] = {
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
       .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force, &opt_everywhere } },
     { "fix [PREFIX]", VERB_WRITES, flag_run_fix, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
-      .would = "correct the rules of flags",
       .text = "propose a draft that corrects the rules that releases up to 0.4 generated wrongly",
-      .options = { WRITE_OPTIONS, &opt_as_number, &opt_as_version } },
+      .options = { WRITE_OPTIONS, &opt_dry_run, &opt_as_number, &opt_as_version } },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },
       .method = "POST", .path = "/v1/flags/$1:evaluate?environment", .prepare = write_context,
       .text = "evaluate a flag for a context such as targetingKey=ann",
@@ -645,7 +653,8 @@ const struct cli_command flag_command = {
     .summary = "turn features on, for everyone or for some",
     .text = "manage the feature flags of an environment. The verbs eval and explain evaluate a "
             "flag for a context, given as fields such as targetingKey=ann. A field value that is "
-            "valid JSON is parsed as JSON. The verb import reads a flagd file or another system's "
+            "valid JSON is parsed as JSON, except a number such as 17.10 that would lose its "
+            "spelling. The verb import reads a flagd file or another system's "
             "export, and each user keeps the variant that the old system gave them",
     .example = "confman flag explain new-checkout targetingKey=user-7 email=a@example.com",
     .verbs = flag_verbs,

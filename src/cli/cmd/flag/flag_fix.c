@@ -123,6 +123,7 @@ int flag_run_fix(const struct options *o, struct arena *arena)
     struct options drafting = *o;
     struct proposal p = { o, arena, option_text_or(o, "environment", "default"),
                           .changes = json_array() };
+    drafting.previewed = true; /* The corrections are printed in words, and not as JSONLogic. */
     int status = read_types(&p);
     if (status == EXIT_DONE)
         status = fix_flags(&p);
@@ -137,7 +138,9 @@ int flag_run_fix(const struct options *o, struct arena *arena)
     else if (status == EXIT_DONE && json_array_size(p.changes))
         status = flag_send_changes(&drafting, p.changes);
     else if (status == EXIT_DONE)
-        puts(o->json ? "{\"items\":[]}" : "no rule needs a correction");
+        puts(o->json      ? "{\"items\":[]}"
+             : o->dry_run ? "dry run: no rule needs a correction"
+                          : "no rule needs a correction");
     json_decref(p.changes);
     return status;
 }
