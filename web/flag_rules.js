@@ -44,6 +44,12 @@ const differs = (a, forms) => {
   return { and: [guard, { "!": { in: [a, forms] } }] };
 };
 
+/** @type {(a: any, forms: any[]) => any} */
+const contains = (a, [text, other]) =>
+  other === undefined
+    ? { in: [text, a] }
+    : { and: [{ or: [{ in: [text, a] }, { in: [other, { merge: [a] }] }] }] };
+
 /** @type {(a: any, sign: string, n: number) => any} */
 const compareNumbers = (a, sign, n) => {
   /** @type {(x: number) => boolean} */
@@ -95,12 +101,6 @@ const compareTimes = (a, sign, time) => {
   return { and: [...guards, { "==": [timed, has(["T", " "])] }, test] };
 };
 
-/** @type {(a: any, forms: any[]) => any} */
-const contains = (a, [text, other]) =>
-  other === undefined
-    ? { in: [text, a] }
-    : { and: [{ or: [{ in: [text, a] }, { in: [other, { merge: [a] }] }] }] };
-
 /**
  * For each operator: the type of its value, and a function that builds its rule from an attribute,
  * a value, and the value's forms.
@@ -129,12 +129,8 @@ for (const [shown, sign] of Object.entries(SIGNS))
 
 /** @type {(row: Row) => any} */
 export const ruleOf = ({ attribute, operator, value, textOnly }) => {
-  const texts = [value].flat();
-  return OPERATORS[operator][1](
-    { var: attribute },
-    value,
-    textOnly ? texts : texts.flatMap(formsOf),
-  );
+  const forms = [value].flat().flatMap((x) => (textOnly ? [x] : formsOf(x)));
+  return OPERATORS[operator][1]({ var: attribute }, value, forms);
 };
 
 /** @type {(type: string, v: any) => boolean} */

@@ -92,12 +92,10 @@ class RulesTest(ProjectTest):
         self.assertEqual([f"shop.old-{i}" in doctor() for i in (0, 6, 7, 8)],
                          [True, True, False, False])
         self.assertIn("--as-number x", self.flag("fix -e dev", 1).stderr)
-        for way in "", "--now":
-            said = self.flag("fix -e dev --as-version x --dry-run " + way).stdout
-            self.assertRegex(said, "x >= version 0.25\n.*would")
-            self.assertNotIn("{", said)
+        dry = self.flag("fix -e dev --as-version x --dry-run").stdout
+        self.assertIn("x >= version 0.25\ndry run: would propose", dry)
         said = self.flag("fix -e dev --as-number x").stdout
-        self.assertNotIn("{", said)
+        self.assertNotIn("{", dry + said)
         for i, (_, correction, _) in enumerate(OLD_RULES):
             self.assertIn(f"shop.old-{i}: {correction}\n", said)
         self.assertEqual(results(), before)
@@ -166,6 +164,9 @@ class RulesTest(ProjectTest):
                              ("--gets new --variant older=v0", "--default-variant"),
                              ("--gets new --default-variant new", "--off-variant")):
             self.assertIn(why, self.flag("set c " + new + options, 1).stderr)
+        self.flag("set later -e dev --variant new=v2 --variant old=v1")
+        self.assertIn("--default-variant",
+                      self.flag("set later -e dev --users a --gets new", 1).stderr)
         for name, options, off in ("c", "", "old"), ("d", "--off-variant new", "new"):
             self.flag(f"set {name} {new} --gets new {options}")
             self.assertEqual([self.result(name, plan=x)["variant"] for x in ("pro", "free")],

@@ -117,12 +117,9 @@ static struct span text_of(struct span s, struct arena *arena)
     return s.len && length_before(s, RULE_SIGNS) == s.len ? flagset_quote(s, arena) : SPAN_NONE;
 }
 
-/* True for a date such as 2030-01-31, also with a time. */
-static bool is_date(struct span s)
+static bool starts_with_year(struct span s)
 {
-    struct span day = span_cut(&s, 'T');
-    return day.len == 10 && is_digits(span_of(day.data, 4)) && day.data[4] == '-' &&
-           day.data[7] == '-';
+    return s.len > 4 && is_digits(span_of(s.data, 4)) && s.data[4] == '-';
 }
 
 /* Appends JSON in which @ stands for the attribute, $ for `value`, and ' for a double quote. */
@@ -138,11 +135,6 @@ static void put_with(const struct condition *c, const char *json, struct span va
 static void put(const struct condition *c, const char *json)
 {
     put_with(c, json, SPAN_NONE);
-}
-
-static void put_comparison(const struct condition *c, const char *operation, struct span value)
-{
-    buf_format(c->out, "{\"%s\":[%.*s,%.*s]}", operation, SPAN_ARG(c->var), SPAN_ARG(value));
 }
 
 static bool is_word(const struct condition *c, const char *words)
@@ -190,7 +182,7 @@ static const char *list_forms(const struct condition *c, struct forms *out)
             refusal = refuse_ambiguous(c, item);
         else if (simple_rule_is_long(item))
             refusal = LONG_INTEGER;
-        else if (is_date(item))
+        else if (starts_with_year(item) && length_before(item, "T") == 10 && item.data[7] == '-')
             refusal = DATE_ORDER;
         buf_format(&b, "%c%.*s", b.len ? ',' : '[', SPAN_ARG(text));
         if (both)
@@ -228,10 +220,9 @@ static const char *compare_equal(struct condition *c)
                              "{'in':[@,[0,1]]}]},{'!':"
                            : "{'and':[" IS_TEXT ",{'!':");
         put_with(c, "{'in':[@,$]}}]}", f.list);
-    } else if (is_word(c, "=") && !f.n_booleans && !f.n_numbers && !looks_numeric(only)) {
-        put_comparison(c, "==", only);
     } else {
-        put_comparison(c, "in", f.list);
+        bool plain = is_word(c, "=") && !f.n_booleans && !f.n_numbers && !looks_numeric(only);
+        put_with(c, plain ? "{'==':[@,$]}" : "{'in':[@,$]}", plain ? only : f.list);
     }
     return NULL;
 }
@@ -246,7 +237,7 @@ static const char *compare_part(struct condition *c)
     else if (is_word(c, "contains"))
         put_with(c, "{'in':[$,@]}", text);
     else
-        put_comparison(c, is_word(c, "starts-with") ? "starts_with" : "ends_with", text);
+        put_with(c, c->word[0] == 's' ? "{'starts_with':[@,$]}" : "{'ends_with':[@,$]}", text);
     return text.len ? NULL : SYNTAX;
 }
 
@@ -275,7 +266,8 @@ static const char *compare_numbers(struct condition *c)
     if (is_word(c, "!=")) /* "!=" would hold for text that is no number. */
         put_with(c, "{'or':[{'<':[@,$]},{'>':[@,$]}]}", c->value);
     else
-        put_comparison(c, is_word(c, "=") ? "==" : c->word, c->value);
+        put_with(c, arena_format(c->arena, "{'%s':[@,$]}", is_word(c, "=") ? "==" : c->word),
+                 c->value);
     put(c, zero || one ? "]}" : "");
     return NULL;
 }
@@ -345,9 +337,9 @@ static void put_time_comparison(const struct condition *c, int64_t ms)
     struct span utc = time_text(ms, c->arena), unmet = span_text(c->word[0] == '<' ? "" : ":");
     const char *t = (const char *)utc.data;
     /* A digit comes first, there is a month, and a time has both a separator and a colon. */
-    put(c,
-        "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},{'or':[{'in':['-0',@]},{'in':['-1',@]}]},"
-        "{'==':[{'in':[':',@]},{'or':[{'in':['T',@]},{'in':[' ',@]}]}]},");
+    put(c, "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},");
+    put_any(c, "{'in':['$',@]}", "-0,-1");
+    put(c, "{'==':[{'in':[':',@]},{'or':[{'in':['T',@]},{'in':[' ',@]}]}]},");
     put_with(c, "{'$':[@,{'if':[{'in':[':',@]},{'if':[", span_text(unmet.len ? ">=" : "<"));
     if (utc.len == 19) /* 12:00Z is before 12:00:01, but would sort after it. */
         put(c, arena_format(c->arena, "{'in':[@,['%.16sZ','%.10s %.5sZ']]},':',", t, t, t + 11));
@@ -358,10 +350,9 @@ static void put_time_comparison(const struct condition *c, int64_t ms)
         put_bound(c, arena_format(c->arena, "%s:%02d,%s%02d,%s", h, m, h, m, m ? "" : h),
                   ms + offset * INT64_C(60000));
     }
-    put_any(
-        c, "{'in':['$',@]}",
-        "+,-00:,-01:,-02:,-03:,-04:,-05:,-06:,-07:,-08:,-09:,-10:,-11:,-12:,"
-        " 0:, 1:, 2:, 3:, 4:, 5:, 6:, 7:, 8:, 9:"); /* another offset, or an hour of one digit */
+    put_any(c, "{'in':['$',@]}", /* another offset, or an hour of one digit */
+            "+,-00:,-01:,-02:,-03:,-04:,-05:,-06:,-07:,-08:,-09:,-10:,-11:,-12:,"
+            " 0:, 1:, 2:, 3:, 4:, 5:, 6:, 7:, 8:, 9:");
     put_with(c, "'$',", unmet);
     put_bound(c, "0,1,2,3,4,5,6,7,8,9", ms); /* A time without an offset is in UTC. */
     put_with(c, "'$']},", unmet);
@@ -409,9 +400,7 @@ static const char *compare(struct condition *c)
         return refuse_ambiguous(c, c->value);
     if (read_as(c->value, FVAL_NUMBER, c->arena, &v))
         return compare_numbers(c);
-    bool dated =
-        c->value.len > 4 && is_digits(span_of(c->value.data, 4)) && c->value.data[4] == '-';
-    return dated ? compare_times(c) : compare_versions(c);
+    return starts_with_year(c->value) ? compare_times(c) : compare_versions(c);
 }
 
 static bool parse_segment(struct span s, struct span project, struct arena *arena, struct buf *out)

@@ -22,13 +22,11 @@ struct wrong_rule {
     struct wrong_rule *next;
 };
 
-/* These return the wrong comparisons of a flag or of an environment's shared segments, and set *out
- * to that JSON with each correction made. `types` may be NULL, or gives "number" or "version" for
+/* Returns the wrong comparisons of a flag or of an environment's shared segments, and sets *out to
+ * that JSON with each correction made. `types` may be NULL, or gives "number" or "version" for
  * attributes that are compared with a value such as 17.4. */
-const struct wrong_rule *flagset_fix_flag(struct span definition, const struct jdoc *types,
-                                          struct arena *arena, struct span *out);
-const struct wrong_rule *flagset_fix_shared(struct span shared, const struct jdoc *types,
-                                            struct arena *arena, struct span *out);
+const struct wrong_rule *flagset_fix(struct span json, bool is_flag, const struct jdoc *types,
+                                     struct arena *arena, struct span *out);
 
 /* Appends a line for each step of the flag that a simple rule describes, with its types. */
 void flagset_explain_rules(struct span definition, struct arena *arena, struct buf *out);

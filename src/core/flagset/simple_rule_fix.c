@@ -29,6 +29,12 @@ static bool choose_type(const struct fixing *f, struct spelling *s)
     return named != NULL;
 }
 
+static bool keep(struct fixing *f, const struct fval *rule)
+{
+    buf_span(&f->json, flagset_json(rule, f->arena));
+    return true;
+}
+
 static bool fix_comparison(struct fixing *f, const struct fval *rule)
 {
     struct spelling s;
@@ -40,20 +46,16 @@ static bool fix_comparison(struct fixing *f, const struct fval *rule)
     for (uint32_t i = 1; in && in->items[1].type == FVAL_LIST && i < in->items[1].n; i++)
         rounded |= in->items[1].items[i].type == FVAL_NUMBER &&
                    simple_rule_is_long(fval_span(&in->items[1].items[i - 1]));
-    if (in && !rounded) {
-        buf_span(&f->json, flagset_json(rule, f->arena));
-        return true;
-    }
+    if (in && !rounded)
+        return keep(f, rule);
     struct wrong_rule *w = *f->end = ARENA_NEW(f->arena, struct wrong_rule);
     f->end = &w->next;
     w->attribute = s.attribute;
     w->text = simple_rule_join(&s, f->arena);
-    if (choose_type(f, &s))
-        w->correction = simple_rule_join(&s, f->arena);
-    if (w->correction.len)
-        return !flagset_parse_rule(w->correction, SPAN_NONE, f->arena, &f->json);
-    buf_span(&f->json, flagset_json(rule, f->arena));
-    return true;
+    if (!choose_type(f, &s))
+        return keep(f, rule);
+    w->correction = simple_rule_join(&s, f->arena);
+    return !flagset_parse_rule(w->correction, SPAN_NONE, f->arena, &f->json);
 }
 
 /* Appends the corrected condition. Returns false if it does not look generated. */
@@ -61,10 +63,8 @@ static bool fix_generated(struct fixing *f, const struct fval *rule)
 {
     const struct fval *all = flagset_arguments(rule, "and");
     const struct fval *parts = all ? all : flagset_arguments(rule, "or");
-    if (simple_rule_describe(rule, SPAN_NONE, f->arena).len) {
-        buf_span(&f->json, flagset_json(rule, f->arena));
-        return true;
-    }
+    if (simple_rule_describe(rule, SPAN_NONE, f->arena).len)
+        return keep(f, rule);
     if (!parts)
         return fix_comparison(f, rule);
     buf_text(&f->json, all ? "{\"and\":[" : "{\"or\":[");
@@ -85,7 +85,7 @@ static void fix_condition(struct fixing *f, const struct fval *rule)
         return;
     *(f->end = end) = NULL;
     f->json.len = len;
-    buf_span(&f->json, flagset_json(rule, f->arena));
+    keep(f, rule);
 }
 
 /* The steps of a flag are a chain of "if". */
@@ -93,7 +93,7 @@ static void fix_steps(struct fixing *f, const struct fval *rule)
 {
     const struct fval *steps = flagset_arguments(rule, "if");
     if (!steps) {
-        buf_span(&f->json, flagset_json(rule, f->arena));
+        keep(f, rule);
         return;
     }
     buf_text(&f->json, "{\"if\":[");
@@ -104,21 +104,10 @@ static void fix_steps(struct fixing *f, const struct fval *rule)
     buf_text(&f->json, "]}");
 }
 
-static const struct wrong_rule *fix(const struct fval *rule,
-                                    void (*walk)(struct fixing *, const struct fval *),
-                                    const struct jdoc *types, struct arena *arena, struct span *out)
-{
-    struct fixing f = { .arena = arena, .types = types, .end = &f.found };
-    buf_open(&f.json, arena->alloc);
-    walk(&f, rule);
-    *out = arena_take(arena, &f.json);
-    return f.found;
-}
-
 static void fix_segments(struct fixing *f, const struct fval *segments)
 {
     buf_u8(&f->json, '{');
-    for (uint32_t i = 0; i < segments->n; i++) {
+    for (uint32_t i = 0; segments->type == FVAL_OBJECT && i < segments->n; i++) {
         buf_text(&f->json, i ? "," : "");
         jdoc_write_text(segments->members[i].name, &f->json);
         buf_u8(&f->json, ':');
@@ -129,38 +118,30 @@ static void fix_segments(struct fixing *f, const struct fval *segments)
 
 bool flagset_rule_is_wrong(const struct fval *condition, struct arena *arena)
 {
-    struct span unused;
-    return fix(condition, fix_condition, NULL, arena, &unused) != NULL;
+    struct fixing f = { .arena = arena, .end = &f.found };
+    buf_open(&f.json, arena->alloc);
+    fix_condition(&f, condition);
+    buf_close(&f.json);
+    return f.found != NULL;
 }
 
-const struct wrong_rule *flagset_fix_shared(struct span shared, const struct jdoc *types,
-                                            struct arena *arena, struct span *out)
+const struct wrong_rule *flagset_fix(struct span json, bool is_flag, const struct jdoc *types,
+                                     struct arena *arena, struct span *out)
 {
-    struct edit edit = { .name = "$evaluators" };
+    struct edit edit = { .name = is_flag ? "targeting" : "$evaluators" };
+    struct fixing f = { .arena = arena, .types = types, .end = &f.found };
     struct fval def;
-    const struct fval *segments =
-        flagset_read(shared, arena, &def) ? fval_find(&def, span_text(edit.name)) : NULL;
-    const struct wrong_rule *found = segments && segments->type == FVAL_OBJECT
-                                         ? fix(segments, fix_segments, types, arena, &edit.value)
-                                         : NULL;
-    *out = found ? flagset_edit(&def, &edit, 1, arena) : shared;
-    return found;
-}
-
-const struct wrong_rule *flagset_fix_flag(struct span definition, const struct jdoc *types,
-                                          struct arena *arena, struct span *out)
-{
-    struct edit edit = { .name = "targeting" };
-    struct fval def;
-    *out = definition;
-    if (!span_contains(definition, SPAN("\"var\"")) || !flagset_read(definition, arena, &def))
+    *out = json;
+    if (!span_contains(json, SPAN("\"var\"")) || !flagset_read(json, arena, &def))
         return NULL;
     /* An imported flag has its vendor's hash, and rules that keep the vendor's meaning. */
-    const struct fval *rule = fval_find(&def, SPAN("targeting"));
+    const struct fval *rule = fval_find(&def, span_text(edit.name));
     const struct fval *hash = fval_find(&def, SPAN("bucketing"));
     if (!rule || (hash && !span_starts(fval_span(hash), SPAN("flagd"))))
         return NULL;
-    const struct wrong_rule *found = fix(rule, fix_steps, types, arena, &edit.value);
-    *out = found ? flagset_edit(&def, &edit, 1, arena) : definition;
-    return found;
+    buf_open(&f.json, arena->alloc);
+    (is_flag ? fix_steps : fix_segments)(&f, rule);
+    edit.value = arena_take(arena, &f.json);
+    *out = f.found ? flagset_edit(&def, &edit, 1, arena) : json;
+    return f.found;
 }

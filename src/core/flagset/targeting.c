@@ -7,6 +7,8 @@
 #include "core/flagset/flagset_int.h"
 
 enum { WHOLE = 10000, WORDS_MAX = 60 /* bytes of a rule or a variant's name in a description */ };
+/* The steps that give `on` to listed users or by a rule, and all steps in their order. */
+enum { USERS, RULES, ALL, N_LISTS };
 
 struct plan {
     struct fval def;
@@ -16,8 +18,7 @@ struct plan {
     /* In a flag without `on`: the variant that stands in for it, and the one to replace that. */
     struct span chosen, renamed;
     struct span first_result; /* the variant of the first step */
-    struct span users, rules; /* the steps that give `on`, as JSON, each followed by a comma */
-    struct span steps;        /* all steps in their order, in the same form */
+    struct span steps[N_LISTS]; /* as JSON, each followed by a comma */
     uint32_t n_users, n_rules, n_others;
     const struct fval *rule, *rest; /* the last rule's condition; the result if no step matches */
     const struct fval *split;       /* the arguments of `rest`, if that is a split */
@@ -123,11 +124,7 @@ uint32_t flagset_count_users(const struct fval *list)
     return n;
 }
 
-struct step_lists {
-    struct buf users, rules, all;
-};
-
-static void read_step(struct plan *p, const struct fval *step, struct step_lists *out,
+static void read_step(struct plan *p, const struct fval *step, struct buf out[N_LISTS],
                       struct arena *arena)
 {
     const struct fval *in = flagset_arguments(step, "in");
@@ -136,7 +133,7 @@ static void read_step(struct plan *p, const struct fval *step, struct step_lists
     struct span result =
         p->renamed.len ? flagset_quote(p->renamed, arena) : flagset_json(step + 1, arena);
     struct span json = ARENA_JOIN(arena, flagset_json(step, arena), SPAN(","), result, SPAN(","));
-    buf_span(&out->all, json);
+    buf_span(&out[ALL], json);
     p->first_result = p->first_result.len ? p->first_result : fval_span(&step[1]);
     if (!means_on(p, fval_span(&step[1]))) {
         p->n_others++;
@@ -146,25 +143,23 @@ static void read_step(struct plan *p, const struct fval *step, struct step_lists
     p->listed = listed ? &in->items[1] : p->listed;
     p->n_rules += !listed;
     p->rule = listed ? p->rule : step;
-    buf_span(listed ? &out->users : &out->rules, json);
+    buf_span(&out[listed ? USERS : RULES], json);
 }
 
 static void read_steps(struct plan *p, struct arena *arena)
 {
-    struct step_lists lists;
-    buf_open(&lists.users, arena->alloc);
-    buf_open(&lists.rules, arena->alloc);
-    buf_open(&lists.all, arena->alloc);
+    struct buf lists[N_LISTS];
+    for (int i = 0; i < N_LISTS; i++)
+        buf_open(&lists[i], arena->alloc);
     for (const struct fval *list; (list = flagset_arguments(p->rest, "if")) != NULL;) {
         uint32_t i = 0;
         for (; i + 1 < list->n && list->items[i].type != FVAL_TRUE; i += 2)
-            read_step(p, &list->items[i], &lists, arena);
+            read_step(p, &list->items[i], lists, arena);
         i += i + 1 < list->n;
         p->rest = i < list->n && list->items[i].type != FVAL_NULL ? &list->items[i] : NULL;
     }
-    p->users = arena_take(arena, &lists.users);
-    p->rules = arena_take(arena, &lists.rules);
-    p->steps = arena_take(arena, &lists.all);
+    for (int i = 0; i < N_LISTS; i++)
+        p->steps[i] = arena_take(arena, &lists[i]);
     read_rest(p);
 }
 
@@ -338,8 +333,8 @@ const char *flagset_dropped_entries(struct span before, struct span after, bool 
     struct map kept;
     for (int i = 0; i < 2; i++) {
         if (!read_plan(flagset_switch_on(i ? after : before, arena), arena, &p) ||
-            (rules &&
-             fval_read(ARENA_JOIN(arena, SPAN("["), p.rules, SPAN("0]")), arena, &lists[i], why)))
+            (rules && fval_read(ARENA_JOIN(arena, SPAN("["), p.steps[RULES], SPAN("0]")), arena,
+                                &lists[i], why)))
             return NULL;
         if (!rules && p.listed)
             lists[i] = *p.listed;
@@ -425,22 +420,6 @@ struct update {
     struct span project;
 };
 
-static const char *read_update(const struct jdoc *change, struct arena *arena, struct update *u)
-{
-    const struct jdoc *share = jdoc_get(change, "percentage");
-    char why[FLAG_WHY_MAX];
-    *u = (struct update){ .users = jdoc_get(change, "users"),
-                          .rules = jdoc_get(change, "rules"),
-                          .weights = jdoc_get(change, "weights"),
-                          .gets = jdoc_get(change, "gets") };
-    if (share && (fval_read(share->text, arena, &u->share, why) != ERR_OK || u->share.number < 0 ||
-                  u->share.number > 100))
-        return "the percentage must be a number from 0 to 100";
-    if (!has_only_texts(u->users) || !has_only_texts(u->rules))
-        return "users and rules must be lists of strings, none of them empty";
-    return share && u->weights ? "give a percentage or weights, not both" : NULL;
-}
-
 /* Replaces the plan's steps by those that the update names. */
 static const char *update_steps(struct plan *p, const struct update *u, struct span users,
                                 struct arena *arena)
@@ -449,7 +428,8 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
     const char *refusal = NULL;
     struct buf b;
     if (u->users || p->shorthand)
-        p->users = !users.len ? SPAN_NONE
+        p->steps[USERS] = !users.len
+                              ? SPAN_NONE
                               : ARENA_JOIN(arena, SPAN("{\"in\":[{\"var\":\"targetingKey\"},"),
                                            flagset_user_list(users, arena), SPAN("]}"), then);
     if (!u->rules)
@@ -459,7 +439,7 @@ static const char *update_steps(struct plan *p, const struct update *u, struct s
         refusal = flagset_parse_rule(u->rules->items[i].text, u->project, arena, &b);
         buf_span(&b, then);
     }
-    p->rules = arena_take(arena, &b);
+    p->steps[RULES] = arena_take(arena, &b);
     return refusal;
 }
 
@@ -479,7 +459,7 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
                                    double percentage, struct arena *arena, struct span *out)
 {
     struct span rest = rest_for(p, percentage, arena);
-    struct span steps = ARENA_JOIN(arena, p->users, p->rules);
+    struct span steps = ARENA_JOIN(arena, p->steps[USERS], p->steps[RULES]);
     struct edit edits[5] = { { .name = "percentage" },
                              { .name = "target_users" },
                              { "targeting", rest } };
@@ -498,7 +478,7 @@ static const char *write_targeting(const struct plan *p, const struct fval *stor
 /* The shorthands hold no rules, and split users between "on" and the default variant. */
 static bool stays_short(const struct plan *p, double percentage)
 {
-    return p->shorthand && !p->rules.len && !(p->rest && percentage == 100) &&
+    return p->shorthand && !p->steps[RULES].len && !(p->rest && percentage == 100) &&
            !means_on(p, p->fallback);
 }
 
@@ -584,8 +564,8 @@ static const char *update_weights(struct span *definition, const struct jdoc *we
         return "this flag's rule cannot take weights" EDIT_IT;
     if ((refusal = check_weights(&p, weights, arena, &only)) != NULL)
         return refusal;
-    struct edit edit = { "targeting",
-                         chain_of(p.steps, split_by_weights(&p, weights, only, arena), arena) };
+    struct edit edit = { "targeting", chain_of(p.steps[ALL],
+                                               split_by_weights(&p, weights, only, arena), arena) };
     *definition = flagset_edit(&p.def, &edit, 1, arena);
     return NULL;
 }
@@ -604,6 +584,9 @@ static const char *choose_variant(struct plan *p, const struct update *u, struct
     if (!fval_find(p->variants, gets))
         return "name the variant that the users and rules get, with --gets; confman flag get shows "
                "them";
+    if (u->gets && !p->rest && !u->weights && span_equal(gets, p->fallback))
+        return "--gets names the default, which everybody gets; name another with "
+               "--default-variant";
     (void)read_plan_for(text, p->first_result.len ? p->first_result : gets, gets, arena, p);
     bool keeps_a_part = u->users ? !u->rules && p->n_rules : u->rules && p->listed;
     if (keeps_a_part && !span_equal(gets, p->chosen))
@@ -648,11 +631,23 @@ static const char *update_steps_and_share(struct span *definition, const struct 
 const char *flagset_update_targeting(struct span *definition, const struct jdoc *change,
                                      struct span project, struct arena *arena)
 {
-    struct update u;
-    const char *refusal = read_update(change, arena, &u);
-    u.project = project;
+    const struct jdoc *share = jdoc_get(change, "percentage");
+    struct update u = { .users = jdoc_get(change, "users"),
+                        .rules = jdoc_get(change, "rules"),
+                        .weights = jdoc_get(change, "weights"),
+                        .gets = jdoc_get(change, "gets"),
+                        .project = project };
+    const char *refusal = NULL;
+    char why[FLAG_WHY_MAX];
+    if (share && (fval_read(share->text, arena, &u.share, why) != ERR_OK || u.share.number < 0 ||
+                  u.share.number > 100))
+        return "the percentage must be a number from 0 to 100";
+    if (!has_only_texts(u.users) || !has_only_texts(u.rules))
+        return "users and rules must be lists of strings, none of them empty";
+    if (share && u.weights)
+        return "give a percentage or weights, not both";
     *definition = definition->len ? *definition : SPAN("{}");
-    if (!refusal && (u.share.type == FVAL_NUMBER || u.users || u.rules || u.gets))
+    if (share || u.users || u.rules || u.gets)
         refusal = update_steps_and_share(definition, &u, arena);
     return refusal || !u.weights ? refusal : update_weights(definition, u.weights, arena);
 }

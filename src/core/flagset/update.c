@@ -39,9 +39,10 @@ bool flagset_is_update_field(struct span name)
 }
 
 /* Sets a field of the definition or of its metadata. An empty value removes the field. */
-static void set_field(struct span *definition, bool in_metadata, struct edit edit,
-                      struct arena *arena)
+static void set(struct span *definition, bool in_metadata, const char *name, struct span value,
+                struct arena *arena)
 {
+    struct edit edit = { name, value };
     struct fval def;
     if (!flagset_read(*definition, arena, &def))
         return;
@@ -52,35 +53,25 @@ static void set_field(struct span *definition, bool in_metadata, struct edit edi
     *definition = flagset_edit(&def, &edit, 1, arena);
 }
 
-static bool is_gets(const struct jdoc *change, struct span name)
-{
-    return jdoc_get(change, "gets") && span_equal(name, jdoc_get_text(change, "gets"));
-}
-
 /* A new flag's default is its off variant, or else the first that does not mean "on". It is never
  * the variant of the users and rules, and a flag that has these must leave only one choice. */
 static const char *choose_default(const struct jdoc *change, struct span *out)
 {
     const struct jdoc *all = jdoc_get(change, "variants"), *off = jdoc_get(change, "off_variant");
     bool has_steps = jdoc_get(change, "users") || jdoc_get(change, "rules");
+    struct span gets = jdoc_get_text(change, "gets");
     *out = off ? off->text : jdoc_get(all, "off") ? SPAN("off") : SPAN_NONE;
-    if (out->data && !is_gets(change, *out))
+    if (out->data && !span_equal(gets, *out))
         return NULL;
     uint32_t n = 0;
     for (const struct jdoc *v = all->items; v < all->items + all->n; v++)
         if ((v->type == JDOC_BOOL ? !v->truth : !span_is(v->name, "on")) &&
-            !is_gets(change, v->name) && !n++)
+            !span_equal(gets, v->name) && !n++)
             *out = v->name;
-    return n == 1 || !(jdoc_get(change, "gets") || (has_steps && n))
+    return n == 1 || (!gets.len && !(has_steps && n))
                ? NULL
                : "say which variant the users and rules get, with --gets, and which all others "
                  "get, with --default-variant";
-}
-
-static bool has_variant(const struct fval *variants, struct span name)
-{
-    return variants ? fval_find(variants, name) != NULL
-                    : span_is(name, "on") || span_is(name, "off");
 }
 
 /* Replaced variants must not leave the flag with a default or an off variant that it lacks. */
@@ -93,12 +84,15 @@ static const char *check_names(struct span definition, struct arena *arena)
     const struct fval *names[] = { fval_find(&def, SPAN("defaultVariant")),
                                    fval_find(fval_find(&def, SPAN("metadata")),
                                              SPAN(FLAG_OFF_VARIANT)) };
-    for (int i = 0; i < 2; i++)
-        if (names[i] && names[i]->type == FVAL_TEXT && !has_variant(variants, fval_span(names[i])))
+    for (int i = 0; i < 2; i++) {
+        struct span name = names[i] ? fval_span(names[i]) : SPAN_NONE;
+        if (name.data && !(variants ? fval_find(variants, name) != NULL
+                                    : span_is(name, "on") || span_is(name, "off")))
             return arena_format(arena,
                                 "the flag would have no variant \"%.*s\"; name one of its variants "
                                 "with --%s-variant",
-                                SPAN_ARG(fval_span(names[i])), i ? "off" : "default");
+                                SPAN_ARG(name), i ? "off" : "default");
+    }
     return NULL;
 }
 
@@ -120,16 +114,14 @@ static const char *update_variants(struct span *definition, const struct jdoc *c
     if (refusal)
         return refusal;
     if (variants)
-        set_field(definition, false, (struct edit){ "variants", jdoc_serialize(variants, arena) },
-                  arena);
+        set(definition, false, "variants", jdoc_serialize(variants, arena), arena);
     if (name.data)
-        set_field(definition, false, (struct edit){ "defaultVariant", flagset_quote(name, arena) },
-                  arena);
+        set(definition, false, "defaultVariant", flagset_quote(name, arena), arena);
     if (off)
-        set_field(definition, true, (struct edit){ FLAG_OFF_VARIANT, jdoc_serialize(off, arena) },
-                  arena);
+        set(definition, true, FLAG_OFF_VARIANT, jdoc_serialize(off, arena), arena);
     /* A flag without an off variant would get its default as that. */
-    if (variants && first && is_gets(change, name) && !flagset_off_variant(*definition, arena).data)
+    if (variants && name.len && span_equal(name, jdoc_get_text(change, "gets")) &&
+        !flagset_off_variant(*definition, arena).data)
         return "name the variant that everybody gets while the flag is off, with --off-variant";
     return check_names(*definition, arena);
 }
@@ -137,8 +129,8 @@ static const char *update_variants(struct span *definition, const struct jdoc *c
 static const char *update_notes(struct span *definition, const struct jdoc *change,
                                 struct arena *arena)
 {
-    const struct jdoc *text = jdoc_get(change, "description"),
-                      *mark = jdoc_get(change, FLAG_PUBLIC);
+    const struct jdoc *text = jdoc_get(change, "description");
+    const struct jdoc *mark = jdoc_get(change, FLAG_PUBLIC);
     struct fval def;
     if (!definition->len && !text)
         return "there is no such flag; to create it, also say who gets it, such as a percentage";
@@ -150,10 +142,9 @@ static const char *update_notes(struct span *definition, const struct jdoc *chan
                        !fval_find(&def, SPAN("description"));
     struct span json = text && text->text.len ? jdoc_serialize(text, arena) : SPAN_NONE;
     if (text)
-        set_field(definition, in_metadata, (struct edit){ "description", json }, arena);
+        set(definition, in_metadata, "description", json, arena);
     if (mark)
-        set_field(definition, true,
-                  (struct edit){ FLAG_PUBLIC, span_text(mark->truth ? "true" : "") }, arena);
+        set(definition, true, FLAG_PUBLIC, span_text(mark->truth ? "true" : ""), arena);
     return NULL;
 }
 

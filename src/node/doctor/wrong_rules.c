@@ -14,10 +14,10 @@ static bool has_wrong_rule(const struct kv_version *v, struct arena *arena, stru
     struct span unused;
     if (!span_starts(kv_key(v), SPAN(FLAGSET_SHARED)))
         return flagset_key_split(kv_key(v), environment, name) &&
-               flagset_fix_flag(kv_value(v), NULL, arena, &unused);
+               flagset_fix(kv_value(v), true, NULL, arena, &unused);
     *name = SPAN("shared segments");
     *environment = span_from(kv_key(v), strlen(FLAGSET_SHARED));
-    return flagset_fix_shared(kv_value(v), NULL, arena, &unused);
+    return flagset_fix(kv_value(v), false, NULL, arena, &unused);
 }
 
 static struct doctor_finding *prepend(enum doctor_severity severity, const char *title,

@@ -330,18 +330,13 @@ static int put_definition(const struct options *o, struct buf *path, struct span
     int status = EXIT_REFUSED;
     if (is_json ? !try_txn(o, "set", definition, &status) : !proposes)
         status = door_ask(o, "PUT", path, text, out);
+    if (status == EXIT_DONE && !proposes && !dry_run_is_active() &&
+        strcmp(state_of(definition), "ENABLED") == 0)
+        cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     json_decref(definition);
     if (status == EXIT_REFUSED && !is_json && (proposes || !strstr(why, "duplicate object key")))
         cli_error(status, "the definition is not JSON; write it like '{\"percentage\": 10}'");
     return status;
-}
-
-static bool switches_off(struct span text)
-{
-    json_t *definition = json_loadb((const char *)text.data, text.len, 0, NULL);
-    bool off = strcmp(state_of(definition), "ENABLED") != 0;
-    json_decref(definition);
-    return off;
 }
 
 static int read_definition(const struct options *o, struct cli_request *r)
@@ -412,9 +407,6 @@ static int run_set(const struct options *o, struct arena *arena)
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
         status = put_definition(o, &r.path, buf_all(&r.body), &f);
-    if (status == EXIT_DONE && !cli_change_way(o) && !dry_run_is_active() &&
-        !switches_off(buf_all(&r.body)))
-        cli_warn_if_flag_overridden_in_region(o, option_text(o, "environment"), o->args[1]);
     if (status == EXIT_DONE && f) {
         if (!report_local_override(f)) {
             cli_print_warning(f);
@@ -441,8 +433,8 @@ static bool loses_spelling(const char *word)
 {
     char *end, again[32];
     double number = strtod(word, &end);
-    bool exact = number > -0x1p53 && number < 0x1p53;
-    snprintf(again, sizeof(again), "%.*g", exact && !strchr(word, '.') ? 16 : 15, number);
+    bool exact = !strchr(word, '.') && number > -0x1p53 && number < 0x1p53;
+    snprintf(again, sizeof(again), "%.*g", exact ? 16 : 15, number);
     return !*end && strcmp(word, again) != 0;
 }
 
@@ -606,6 +598,7 @@ static const struct cli_verb flag_verbs[] = {
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
       .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force, &opt_everywhere } },
     { "fix [PREFIX]", VERB_WRITES, flag_run_fix, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
+      .would = "correct the rules of flags",
       .text = "propose a draft that corrects the rules that releases up to 0.4 generated wrongly",
       .options = { WRITE_OPTIONS, &opt_dry_run, &opt_as_number, &opt_as_version } },
     { "eval NAME [MEMBER=VALUE...]", VERB_READS, evaluate, .names = { NAMES_FLAG, .arg = 1 },

@@ -49,14 +49,16 @@ static const char *shown(struct span text, struct arena *arena)
     return arena_text(arena, span_text(terminal_escape_single_line(arena_text(arena, text))));
 }
 
-/* Prints the findings. Returns the corrected JSON, or NULL if nothing could be corrected. */
-static json_t *report(struct proposal *p, const char *name, const struct wrong_rule *w,
-                      struct span fixed)
+/* Prints the findings, and adds their correction to the proposal. `key` names a flag, or is NULL
+ * for the shared segments. */
+static void fix(struct proposal *p, const char *key, const json_t *stored)
 {
     char why[JSONR_WHY_MAX];
-    bool corrected = false;
-    json_t *value = NULL;
-    for (name = shown(span_text(name), p->arena); w; w = w->next) {
+    json_t *value = json_object_get(stored, key ? "definition" : "value");
+    const char *name = key ? shown(span_text(key), p->arena) : "shared segments";
+    struct span json = text_of(value, p->arena);
+    const struct wrong_rule *found = flagset_fix(json, key != NULL, p->types, p->arena, &json);
+    for (const struct wrong_rule *w = found; w; w = w->next) {
         const char *text = shown(w->text, p->arena), *attribute = shown(w->attribute, p->arena);
         if (!w->correction.len)
             cli_error(EXIT_DONE,
@@ -64,33 +66,21 @@ static json_t *report(struct proposal *p, const char *name, const struct wrong_r
                       name, text, attribute, attribute);
         else if (!p->o->json)
             printf("%s: %s\n", name, shown(w->correction, p->arena));
-        corrected |= w->correction.len > 0;
         p->n_open += !w->correction.len;
     }
-    return corrected && jsonr_read_lossless(fixed, &value, why) == ERR_OK ? value : NULL;
-}
-
-static void propose(struct proposal *p, const char *key, json_t *value, const json_t *stored)
-{
-    json_array_append_new(p->changes, json_pack("{s:s,s:s*,s:s,s:o,s:I}", "kind",
-                                                key ? "flag" : "flagset", "key", key, "environment",
-                                                p->environment, "value", value, "if_version",
-                                                (json_int_t)jsonr_get_integer(stored, "version")));
+    if (found && jsonr_read_lossless(json, &value, why) == ERR_OK)
+        json_array_append_new(
+            p->changes, json_pack("{s:s,s:s*,s:s,s:o,s:I}", "kind", key ? "flag" : "flagset", "key",
+                                  key, "environment", p->environment, "value", value, "if_version",
+                                  (json_int_t)jsonr_get_integer(stored, "version")));
 }
 
 static int fix_flags(struct proposal *p)
 {
     json_t *flags = json_array(), *flag;
-    size_t i;
     int status = flag_read_all(p->o, p->environment, "?own=true&stable=true", flags);
-    json_array_foreach(flags, i, flag)
-    {
-        struct span fixed, text = text_of(json_object_get(flag, "definition"), p->arena);
-        const struct wrong_rule *wrong = flagset_fix_flag(text, p->types, p->arena, &fixed);
-        json_t *value = report(p, jsonr_get_string(flag, "name"), wrong, fixed);
-        if (value)
-            propose(p, jsonr_get_string(flag, "name"), value, flag);
-    }
+    for (size_t i = 0; (flag = json_array_get(flags, i)) != NULL; i++)
+        fix(p, jsonr_get_string(flag, "name"), flag);
     json_decref(flags);
     return status;
 }
@@ -99,7 +89,6 @@ static int fix_flags(struct proposal *p)
 static void fix_shared_segments(struct proposal *p)
 {
     struct buf path;
-    struct span fixed;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/txn?dry_run=draft&force=true");
     path_query(&path, "environment", p->environment);
@@ -108,13 +97,8 @@ static void fix_shared_segments(struct proposal *p)
     buf_close(&path);
     const json_t *stored =
         json_object_get(json_array_get(json_object_get(plan, "items"), 0), "from");
-    if (stored) {
-        struct span text = text_of(json_object_get(stored, "value"), p->arena);
-        const struct wrong_rule *wrong = flagset_fix_shared(text, p->types, p->arena, &fixed);
-        json_t *value = report(p, "shared segments", wrong, fixed);
-        if (value)
-            propose(p, NULL, value, stored);
-    }
+    if (stored)
+        fix(p, NULL, stored);
     json_decref(plan);
 }
 
@@ -138,9 +122,8 @@ int flag_run_fix(const struct options *o, struct arena *arena)
     else if (status == EXIT_DONE && json_array_size(p.changes))
         status = flag_send_changes(&drafting, p.changes);
     else if (status == EXIT_DONE)
-        puts(o->json      ? "{\"items\":[]}"
-             : o->dry_run ? "dry run: no rule needs a correction"
-                          : "no rule needs a correction");
+        printf(o->json ? "%s{\"items\":[]}\n" : "%sno rule needs a correction\n",
+               o->dry_run && !o->json ? "dry run: " : "");
     json_decref(p.changes);
     return status;
 }
