@@ -48,7 +48,7 @@ const differs = (a, forms) => {
 const contains = (a, [text, other]) =>
   other === undefined
     ? { in: [text, a] }
-    : { and: [{ or: [{ in: [text, a] }, { in: [other, { merge: [a] }] }] }] };
+    : { and: [{ or: [{ in: [other, { merge: [a] }] }, { in: [text, a] }] }] };
 
 /** @type {(a: any, sign: string, n: number) => any} */
 const compareNumbers = (a, sign, n) => {
@@ -70,6 +70,8 @@ const compareVersions = (a, sign, version) => ({
   sem_ver: [a, sign, version.replace(/^\d+$/, "$&.0").replace(/^\d+\.\d+$/, "$&.0")],
 });
 
+/** @type {(tests: any[]) => any} */
+const any = (tests) => ({ if: tests.flatMap((x) => [true, x]).slice(1) });
 /** @type {(a: any, sign: string, time: string) => any} */
 const compareTimes = (a, sign, time) => {
   /** @type {(minutes: number) => string} */
@@ -77,10 +79,10 @@ const compareTimes = (a, sign, time) => {
     new Date(Date.parse(time) + minutes * 60000).toJSON()?.replace(/((T00:00)?:00)?\.000Z$/, "") ??
     "";
   /** @type {(parts: string[]) => any} */
-  const has = (parts) => ({ or: parts.map((x) => ({ in: [x, a] })) });
+  const has = (parts) => any(parts.map((x) => ({ in: [x, a] })));
   /** @type {(endings: string[], t: string) => any[]} */
   const bound = (endings, t) => [
-    { or: endings.map((x) => ({ ends_with: [a, x] })) },
+    any(endings.map((x) => ({ ends_with: [a, x] }))),
     t[10] ? { if: [{ starts_with: [a, t.slice(0, 10) + " "] }, t.replace("T", " "), t] } : t,
   ];
   const [utc, unmet, timed] = [text(0), sign === "<" ? "" : ":", { in: [":", a] }];
@@ -98,7 +100,7 @@ const compareTimes = (a, sign, time) => {
   ].flat();
   const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, has(["-0", "-1"])];
   const test = { [sign]: [a, { if: [timed, { if: [...bounds, unmet] }, utc] }] };
-  return { and: [...guards, { "==": [timed, has(["T", " "])] }, test] };
+  return { and: [...guards, { "===": [timed, has(["T", " "])] }, test] };
 };
 
 /**
@@ -157,7 +159,7 @@ const valuesIn = (x) => {
 export const rowOf = (rule) => {
   const last = (Array.isArray(rule?.and) && rule.and.at(-1)) || rule;
   /** @type {any[]} */
-  const operands = Object.values(last?.["!"] || last?.or?.[0] || last || {})
+  const operands = Object.values(last?.["!"] || last?.or?.[1] || last || {})
     .slice(0, 1)
     .flat()
     .slice(0, 3);

@@ -35,6 +35,7 @@ CASES = {
        for option in ("percentage", "users", "rule", "no-users", "no-rules", "variant",
                       "default-variant", "off-variant", "gets", "description")},
     ("flag set", "weights"): ("flag set h --users ann", None),
+    ("timeline", "minutes"): ("timeline --around 03:12", None),
     ("rollout start", "draft"): ("rollout start", None),
     ("rollout status", "limit"): ("rollout status", None),
     ("rollout start", "query"): ("rollout start k 4 --max 1", None),
@@ -79,9 +80,9 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("apply", "prune"), ("plan", "prune"), ("flag export", "bucketing"),
               *(("flag fix", option) for option in ("as-number", "as-version", "change-log", "now",
                                                     "draft", "rollout")),
-              ("seal unseal", "share-file"), ("seal unseal", "seal-key"),
-              # These two name the default.
-              ("audit", "all-members"), ("audit", "brief")}
+              ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
+              # These name the default.
+              ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
 LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
 

@@ -143,8 +143,8 @@ class RulesTest(ProjectTest):
 
     def test_gets_changes_no_part_that_is_not_named(self) -> None:
         def variants() -> list[str]:
-            return [self.result("g", **x)["variant"]
-                    for x in ({"plan": "pro"}, {"targetingKey": "qa"}, {})]
+            return [self.result("g", plan=plan, targetingKey=key)["variant"]
+                    for plan, key in (("pro", "ann"), ("free", "qa"), ("free", "ann"))]
         self.flag("set g -e dev --variant red=r --variant blue=b --variant green=g "
                   "--off-variant red --rule 'plan = pro' --gets blue")
         self.assertIn('rules get "blue"',

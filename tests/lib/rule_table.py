@@ -24,7 +24,8 @@ WORDS = ["", " ", "pro", "pro plus", "PRO", "true", "false", "yes"]
 NUMBERS = [-1, 0, 0.125, 0.5, 1, 17, 18, 42, LONG]
 NUMERALS = ["-1", "0", "0.50", "1", "17", "17.10", "18", "42", str(LONG), str(LONG - 1)]
 TEXTS = WORDS + NUMERALS + VERSIONS + DATES + ODD_TIMES
-VALUES = TEXTS + NUMBERS + [None, True, False, [], ["pro"], [42], ["42"], [True], {"a": 1}]
+LISTS: list[Any] = [[], ["pro"], [7, 42], ["a", "42"], [True]]
+VALUES = TEXTS + NUMBERS + LISTS + [None, True, False, {"a": 1}]
 FROM_18 = [18, 42, LONG, "18", "42", str(LONG), str(LONG - 1)]
 BELOW_18 = [-1, 0, 0.125, 0.5, 1, 17, "-1", "0", "0.50", "1", "17", "17.10"]
 UP_TO_0 = [-1, 0, "-1", "0"]
@@ -53,8 +54,8 @@ RULES = {
     "x starts-with pro": ["pro", "pro plus"],
     "x ends-with lus": ["pro plus"],
     "x contains pro": ["pro", "pro plus", ["pro"]],
-    "x contains 42": [42, "42", [42], ["42"]],
-    'x contains "42"': ["42", ["42"]],
+    "x contains 42": [42, "42", [7, 42], ["a", "42"]],
+    'x contains "42"': ["42", ["a", "42"]],
     "x contains true": [True, "true", [True]],
     'x = "2030-01-31"': ["2030-01-31"],
     "x < number 18": BELOW_18,

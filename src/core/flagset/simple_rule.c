@@ -233,7 +233,7 @@ static const char *compare_part(struct condition *c)
     if (is_word(c, "contains") && simple_rule_has_two_forms(c->value))
         /* "merge" keeps a number from being sought in text, which fails in flagd for Python. A bare
          * "or" would be taken for two rules. */
-        put_with(c, "{'and':[{'or':[{'in':['$',@]},{'in':[$,{'merge':[@]}]}]}]}", c->value);
+        put_with(c, "{'and':[{'or':[{'in':[$,{'merge':[@]}]},{'in':['$',@]}]}]}", c->value);
     else if (is_word(c, "contains"))
         put_with(c, "{'in':[$,@]}", text);
     else
@@ -303,11 +303,12 @@ static struct span time_text(int64_t ms, struct arena *arena)
     return arena_format_span(arena, "%.*s", ms % 60000 ? 19 : ms % 86400000 ? 16 : 10, text);
 }
 
-/* Appends a condition that holds if `test` does for one of the values, which commas separate. */
+/* Appends a condition that holds if `test` does for one of the values, which commas separate.
+ * It avoids "or", because that spoils the comparison around it in flagd's library for Node. */
 static void put_any(const struct condition *c, const char *test, const char *values)
 {
-    put(c, "{'or':[");
-    for (struct span rest = span_text(values); rest.len; put(c, rest.len ? "," : "]},"))
+    put(c, "{'if':[");
+    for (struct span rest = span_text(values); rest.len; put(c, rest.len ? ",true," : "]},"))
         put_with(c, test, span_cut(&rest, ','));
 }
 
@@ -339,7 +340,7 @@ static void put_time_comparison(const struct condition *c, int64_t ms)
     /* A digit comes first, there is a month, and a time has both a separator and a colon. */
     put(c, "{'and':[" IS_TEXT ",{'>':[@,'0']},{'<':[@,':']},");
     put_any(c, "{'in':['$',@]}", "-0,-1");
-    put(c, "{'==':[{'in':[':',@]},{'or':[{'in':['T',@]},{'in':[' ',@]}]}]},");
+    put(c, "{'===':[{'in':[':',@]},{'if':[{'in':['T',@]},true,{'in':[' ',@]}]}]},");
     put_with(c, "{'$':[@,{'if':[{'in':[':',@]},{'if':[", span_text(unmet.len ? ">=" : "<"));
     if (utc.len == 19) /* 12:00Z is before 12:00:01, but would sort after it. */
         put(c, arena_format(c->arena, "{'in':[@,['%.16sZ','%.10s %.5sZ']]},':',", t, t, t + 11));

@@ -172,7 +172,7 @@ struct span simple_rule_describe(const struct fval *rule, struct span project, s
     const struct fval *last = guarded && guarded->n ? &guarded->items[guarded->n - 1] : rule;
     const struct fval *sides = flagset_arguments(last, "or");
     struct spelling s;
-    if (!simple_rule_spell(sides && sides->n ? sides->items : last, arena, &s))
+    if (!simple_rule_spell(sides && sides->n ? &sides->items[sides->n - 1] : last, arena, &s))
         return SPAN_NONE;
     s.word = sides && s.type ? SPAN("!=") : s.word;
     if (generates(text = simple_rule_join(&s, arena), rule, project, arena))
