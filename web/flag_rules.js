@@ -13,6 +13,7 @@ const OFFSET_MINUTES = [
   180, 210, 240, 270, 300, 330, 345, 360, 390, 420, 480, 525, 540, 570, 600, 630, 660, 720, 765,
   780, 825, 840,
 ];
+const DIGITS = [..."0123456789"];
 
 /** @type {(text: string) => boolean} */
 const isInteger = (text) => Number.isSafeInteger(Number(text)) && String(Number(text)) === text;
@@ -43,6 +44,12 @@ const differs = (a, forms) => {
   return { and: [guard, { "!": { in: [a, forms] } }] };
 };
 
+/** @type {(a: any, forms: any[]) => any} */
+const contains = (a, [text, other]) =>
+  other === undefined
+    ? { in: [text, a] }
+    : { and: [{ or: [{ in: [other, { merge: [a] }] }, { in: [text, a] }] }] };
+
 /** @type {(a: any, sign: string, n: number) => any} */
 const compareNumbers = (a, sign, n) => {
   /** @type {(x: number) => boolean} */
@@ -63,19 +70,37 @@ const compareVersions = (a, sign, version) => ({
   sem_ver: [a, sign, version.replace(/^\d+$/, "$&.0").replace(/^\d+\.\d+$/, "$&.0")],
 });
 
+/** @type {(tests: any[]) => any} */
+const any = (tests) => ({ if: tests.flatMap((x) => [true, x]).slice(1) });
 /** @type {(a: any, sign: string, time: string) => any} */
 const compareTimes = (a, sign, time) => {
   /** @type {(minutes: number) => string} */
-  const bound = (minutes) =>
+  const text = (minutes) =>
     new Date(Date.parse(time) + minutes * 60000).toJSON()?.replace(/((T00:00)?:00)?\.000Z$/, "") ??
     "";
-  const bounds = OFFSET_MINUTES.flatMap((x) => [
-    { ends_with: [a, (x < 0 ? "-" : "+") + new Date(Math.abs(x) * 60000).toJSON().slice(11, 16)] },
-    bound(x),
-  ]);
-  const month = { or: [{ in: ["-0", a] }, { in: ["-1", a] }] };
-  const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, month];
-  return { and: [...guards, { [sign]: [a, { if: [...bounds, bound(0)] }] }] };
+  /** @type {(parts: string[]) => any} */
+  const has = (parts) => any(parts.map((x) => ({ in: [x, a] })));
+  /** @type {(endings: string[], t: string) => any[]} */
+  const bound = (endings, t) => [
+    any(endings.map((x) => ({ ends_with: [a, x] }))),
+    t[10] ? { if: [{ starts_with: [a, t.slice(0, 10) + " "] }, t.replace("T", " "), t] } : t,
+  ];
+  const [utc, unmet, timed] = [text(0), sign === "<" ? "" : ":", { in: [":", a] }];
+  const minute = utc.slice(0, 16) + "Z";
+  const short = DIGITS.map((x) => ` ${x}:`);
+  const bounds = [
+    utc[18] ? [{ in: [a, [minute, minute.replace("T", " ")]] }, ":"] : [],
+    bound(["Z", "+00:00", "-00:00", "+0000", "+00"], utc),
+    ...OFFSET_MINUTES.map((x) => {
+      const s = (x < 0 ? "-" : "+") + new Date(Math.abs(x) * 60000).toJSON().slice(11, 16);
+      return bound([s, s.replace(":", ""), ...(x % 60 ? [] : [s.slice(0, 3)])], text(x));
+    }),
+    [has(["+", ...DIGITS.map((x) => `-0${x}:`), "-10:", "-11:", "-12:", ...short]), unmet],
+    bound(DIGITS, utc),
+  ].flat();
+  const guards = [isText(a), { ">": [a, "0"] }, { "<": [a, ":"] }, has(["-0", "-1"])];
+  const test = { [sign]: [a, { if: [timed, { if: [...bounds, unmet] }, utc] }] };
+  return { and: [...guards, { "===": [timed, has(["T", " "])] }, test] };
 };
 
 /**
@@ -88,7 +113,7 @@ export const OPERATORS = {
   "is not": ["string", (a, _, forms) => differs(a, forms)],
   "is one of": ["list", (a, _, forms) => ({ in: [a, forms] })],
   "is none of": ["list", (a, _, forms) => differs(a, forms)],
-  contains: ["string", (a, v) => ({ in: [v, a] })],
+  contains: ["string", (a, _, forms) => contains(a, forms)],
   "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
   "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
   "date before": ["date", (a, v) => compareTimes(a, "<", v)],
@@ -106,12 +131,8 @@ for (const [shown, sign] of Object.entries(SIGNS))
 
 /** @type {(row: Row) => any} */
 export const ruleOf = ({ attribute, operator, value, textOnly }) => {
-  const texts = [value].flat();
-  return OPERATORS[operator][1](
-    { var: attribute },
-    value,
-    textOnly ? texts : texts.flatMap(formsOf),
-  );
+  const forms = [value].flat().flatMap((x) => (textOnly ? [x] : formsOf(x)));
+  return OPERATORS[operator][1]({ var: attribute }, value, forms);
 };
 
 /** @type {(type: string, v: any) => boolean} */
@@ -138,7 +159,7 @@ const valuesIn = (x) => {
 export const rowOf = (rule) => {
   const last = (Array.isArray(rule?.and) && rule.and.at(-1)) || rule;
   /** @type {any[]} */
-  const operands = Object.values(last?.["!"] || last?.or?.[0] || last || {})
+  const operands = Object.values(last?.["!"] || last?.or?.[1] || last || {})
     .slice(0, 1)
     .flat()
     .slice(0, 3);
