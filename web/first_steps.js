@@ -106,7 +106,7 @@ export function firstSteps(view, changed) {
     const [projects, found] = await Promise.all([readProjects(), peek("/v1/search?limit=1")]);
     drawStarts(projects?.[0]?.name);
     const done = [
-      projects?.length > 0,
+      Boolean(projects?.length),
       found?.items.length > 0,
       health.clients && health.clients.clients.length > 0,
       who().authentication,

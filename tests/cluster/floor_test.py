@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from lib.cluster import Cluster
+from lib.cluster import Cluster, Member
 from lib.node import Node, target, wait_until
 from lib.release import RELEASES, TABLE
 
@@ -19,7 +19,7 @@ def state(member: Node) -> tuple[int, bool]:
     return cluster["level"], cluster["migrated"]
 
 
-def start(*members: Node) -> None:
+def start(*members: Member) -> None:
     for member in members:
         member.start()
     for member in members:

@@ -104,6 +104,7 @@ def override(command: list[str], args: list[str]) -> list[str]:
 
 class Node(NodeClients):
     shows_certificate = False   # to a server that requires one, when asking whether it is ready
+    ports: dict[str, int]       # set by lib.protocols.add_listeners
 
     def __init__(self, kind=None, tls=False, args=()):
         self.kind = kind or target()

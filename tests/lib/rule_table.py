@@ -25,7 +25,7 @@ NUMBERS = [-1, 0, 0.125, 0.5, 1, 17, 18, 42, LONG]
 NUMERALS = ["-1", "0", "0.50", "1", "17", "17.10", "18", "42", str(LONG), str(LONG - 1)]
 TEXTS = WORDS + NUMERALS + VERSIONS + DATES + ODD_TIMES
 LISTS: list[Any] = [[], ["pro"], [7, 42], ["a", "42"], [True]]
-VALUES = TEXTS + NUMBERS + LISTS + [None, True, False, {"a": 1}]
+VALUES: list[Any] = [*TEXTS, *NUMBERS, *LISTS, None, True, False, {"a": 1}]
 FROM_18 = [18, 42, LONG, "18", "42", str(LONG), str(LONG - 1)]
 BELOW_18 = [-1, 0, 0.125, 0.5, 1, 17, "-1", "0", "0.50", "1", "17", "17.10"]
 UP_TO_0 = [-1, 0, "-1", "0"]
@@ -92,4 +92,4 @@ def cases() -> list[tuple[str, dict[str, Any], bool]]:
               + [("targetingKey", KEYS + [None], matching) for _, matching in AUDIENCES])
     return [(f"table-{i}", context, repr(context.get(name)) in map(repr, matching))
             for i, (name, values, matching) in enumerate(tables)
-            for context in [{}] + [{name: x} for x in values]]
+            for context in [dict[str, Any](), *({name: x} for x in values)]]

@@ -162,6 +162,8 @@ def check_no_rollout(m, writes):
 
 def change(m, who, writes, draft=None, raw=False, enables=False, says_on=False):
     """Judges and makes a change, or proposes it as the draft of that name."""
+    if raw and who == "root" and any(env not in m.parents for env, _ in writes):
+        raise Skip      # As in etcd, the put is accepted, and so creates its environment.
     given, writes = writes, writes if enables else completed(m, writes, says_on)
     before, after = m.copy(), written(m, writes)
     enables = enables or says_on

@@ -1,5 +1,6 @@
 // Who runs what, during and after a rollout, as a project's members see it.
 const assert = require("node:assert");
+const { TextDecoderStream } = require("node:stream/web");
 const { becomes, close, inspect, openShop } = require("./browser.js");
 
 const SHOP = process.env.PAGE_SHOP;
@@ -27,7 +28,7 @@ async function connect(key, host) {
   async function follow() {
     let text = "",
       stream = "";
-    for await (const part of body.pipeThrough(new globalThis.TextDecoderStream())) {
+    for await (const part of body.pipeThrough(new TextDecoderStream())) {
       const lines = (text + part).split("\n");
       text = lines.pop();
       for (const line of lines.filter((x) => x.startsWith("data: "))) {

@@ -100,14 +100,6 @@ static const struct fval_member *off_variant(const struct fval *plain)
     return has_type(variants, "off", FVAL_TRUE) ? NULL : flagset_member(variants, "off");
 }
 
-static struct span quoted(struct span text, struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    fval_write(&(struct fval){ .type = FVAL_TEXT, .n = (uint32_t)text.len, .text = text.data }, &b);
-    return arena_take(arena, &b);
-}
-
 struct span flagset_switch_off(struct span definition, struct arena *arena)
 {
     struct fval def, plain;
@@ -125,7 +117,7 @@ struct span flagset_switch_off(struct span definition, struct arena *arena)
     if (flagset_member(&def, "state"))
         edits[n++] = (struct edit){ "state", SPAN("\"ENABLED\"") };
     if (!has_first || !span_equal(fval_span(&first->value), off->name)) {
-        edits[n++] = (struct edit){ "defaultVariant", quoted(off->name, arena) };
+        edits[n++] = (struct edit){ "defaultVariant", flagset_quote(off->name, arena) };
         /* Metadata cannot hold null, so false stands for a flag without a default. */
         if (!flagset_is_killed(&def) || !saved_default(&def))
             edits[n++] = save_default(&def, has_first ? first->raw : SPAN("false"), arena);
@@ -328,7 +320,7 @@ struct span flagset_name_off_variant(struct span definition, struct span name, s
         return SPAN_NONE;
     struct span metadata =
         flagset_edit(fval_find(&def, SPAN("metadata")),
-                     &(struct edit){ FLAG_OFF_VARIANT, quoted(name, arena) }, 1, arena);
+                     &(struct edit){ FLAG_OFF_VARIANT, flagset_quote(name, arena) }, 1, arena);
     return flagset_edit(&def, &(struct edit){ "metadata", metadata }, 1, arena);
 }
 

@@ -45,7 +45,7 @@ class Definition(Step):
 
     def accepted(self, world: Any, reply: Reply) -> None:
         was = world.m.effective(self.env, self.name)
-        stays_off = was and was.is_off() and (was.off or not self.enabled)
+        stays_off = was and was.is_off() and (was.off or self.enabled is None)
         if stays_off and self.api != "etcd" and "stays switched off" not in reply.text:
             raise Violation("the write did not say that the flag stays off", reply.text)
 
@@ -123,6 +123,7 @@ class RollOutFlag(Definition):
         if m.rollout or not old or self.enabled is False or m.quotas or (
                 completed(m, self.writes(), self.enabled is True)[self.env, self.name] == old):
             raise Skip
+        m.refuse(old.public, "the definition would make the flag private")
         super().model(m)
 
     def rest(self, c: Caller) -> Reply:
