@@ -68,7 +68,6 @@ KINDS = {"etcd": EtcdKind, "confman": ConfmanKind}
 class Member(Node):
     """One process of the cluster. peer: the address that the others know it by."""
 
-
     def __init__(self, kind, number, proxied=False, small_disk=False, args=()):
         super().__init__(kind, args=args)
         self.number, self.name = number, "n%d" % number
