@@ -1,7 +1,7 @@
 #!/bin/sh
-# Installs programs that use Consul's, Vault's or Eureka's API, and S3 servers, that Debian does not
-# have, for `make conformance`: into build/clients, from conda-forge, by Go and by pip. Silent and
-# quick when all is there. What cannot be installed here is named, and its tests are left out.
+# Installs programs that use Consul's, Vault's or Eureka's API, and S3 and database servers, for
+# `make conformance`: into build/clients, from conda-forge, by Go and by pip. Silent and quick when
+# all is there. What cannot be installed here is named, and its tests are left out.
 set -eu
 cd "$(dirname "$0")/.."
 to="$PWD/build/clients"
@@ -48,6 +48,24 @@ if [ ! -x "$to/minio/bin/minio" ]; then
         ! micromamba create -y -q -p "$to/minio" -c conda-forge minio-server >"$to/log" 2>&1; then
         echo "clients: no MinIO"
     fi
+fi
+database() { # FOLDER PACKAGE...
+    folder=$1
+    shift
+    [ ! -d "$to/$folder/bin" ] || return 0
+    echo "clients: installing $*"
+    if ! command -v micromamba >/dev/null ||
+        ! micromamba create -y -q -p "$to/$folder" -c conda-forge "$@" >"$to/log" 2>&1; then
+        echo "clients: no $folder"
+    fi
+}
+database postgresql17 postgresql=17
+database mysql mysql-server=9.6 mysql-client=9.6
+if [ ! -d "$to/mariadb" ]; then
+    # Installing this package would start a service, and only its plugins are needed.
+    echo "clients: unpacking MariaDB's plugins"
+    (cd "$to" && apt-get download mariadb-server && dpkg -x mariadb-server_*.deb mariadb &&
+        rm mariadb-server_*.deb) >"$to/log" 2>&1 || echo "clients: no plugins for MariaDB"
 fi
 if [ ! -d "$to/moto/moto" ]; then
     echo "clients: installing moto"

@@ -53,8 +53,8 @@ const confirmRetirement = (r) =>
     title: `Retire the old password of ${r.path}?`,
     action: "Retire",
     danger: true,
-    body: h("p", {}, "Instances that still use it can no longer open connections to the database."),
-    submit: () => send(r, "confirm").then(() => note("The old password will be retired.")),
+    body: h("p", {}, "Instances that still use it lose their connections to the database."),
+    submit: () => send(r, "confirm").then(() => note("The old password is retired.")),
   });
 
 /** @type {(r: Rotation, changed: () => any) => HTMLElement} */

@@ -8,7 +8,7 @@ from typing import Any
 from lib.databases import ADMIN, ADMIN_PASSWORD
 from lib.node import confman_bin, free_port, wait_until
 
-LOGIN, SET_PASSWORD, CREATE, RENEW, DROP, LIST = range(6)
+LOGIN, SET_PASSWORD, CREATE, RENEW, DROP, LIST, END_SESSIONS = range(7)
 OUTCOMES = ("ok", "refused", "login refused", "unreachable")
 ODD = "a'b\"c\\d`e; --$$ü"
 
@@ -89,6 +89,23 @@ class DriverCase(unittest.TestCase):
             self.assertTrue(all(self.database.logs_in(n, "A1-b+" + n) for n in names))
             list(pool.map(lambda n: self.expect("ok", DROP, n), names))
         self.assertEqual(self.expect("ok", LIST, "v-many"), [])
+
+    def test_only_the_sessions_of_the_account_end(self):
+        for name in ("pool", "POOL"):
+            self.database.add_account(name, "secret")
+        with self.database.session("pool", "secret") as own, \
+                self.database.session("POOL", "secret") as other:
+            self.expect("ok", SET_PASSWORD, "pool", "changed")
+            self.assertTrue(own.runs("SELECT 1"))
+            self.expect("ok", END_SESSIONS, "pool")
+            self.assertEqual((own.runs("SELECT 1"), other.runs("SELECT 1")), (False, True))
+        self.assertTrue(self.database.logs_in("pool", "changed"))
+
+    def test_an_account_ends_even_if_its_revocation_statements_fail(self):
+        self.expect("ok", CREATE, "typo", "secret", self.CREATION)
+        with self.database.session("typo", "secret") as session:
+            self.assertIn("still exists", self.expect("refused", DROP, "typo", "", "misspelled"))
+            self.assertFalse(session.runs("SELECT 1") or self.database.logs_in("typo", "secret"))
 
     def test_a_template_refuses_values_that_need_quoting(self):
         before = self.database.accounts()

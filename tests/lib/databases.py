@@ -2,7 +2,9 @@
 
 `url` has no login; ADMIN and ADMIN_PASSWORD may manage accounts, but are not a superuser.
 stop() or kill(), and then start(), restart a database with its data."""
+import glob
 import os
+import pathlib
 import shutil
 import signal
 import subprocess
@@ -10,9 +12,38 @@ import subprocess
 import psycopg2
 
 from lib import sink_targets
-from lib.node import wait_until
+from lib.node import ROOT, wait_until
 
 ADMIN, ADMIN_PASSWORD = "manager", "manager-Secret-1"
+# Where tools/clients.sh installs the servers and plugins that `make conformance` needs.
+SERVERS = os.environ.get("CONFMAN_DATABASES", ROOT + "/build/clients")
+
+
+class Session:
+    """An open connection of the database's own client, which exits at its first error."""
+
+    def __init__(self, command: list[str], **variables: str) -> None:
+        self.process = subprocess.Popen(command, env=os.environ | variables, text=True, bufsize=1,
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                        stderr=subprocess.DEVNULL)
+
+    def runs(self, text: str) -> bool:
+        assert self.process.stdin and self.process.stdout
+        if self.process.poll() is not None:
+            return False
+        self.process.stdin.write(text + ";\nSELECT 'done';\n")
+        if "done\n" in iter(self.process.stdout.readline, ""):
+            return True
+        self.process.wait()
+        return False
+
+    def __enter__(self) -> "Session":
+        assert self.runs("SELECT 1")
+        return self
+
+    def __exit__(self, *unused: object) -> None:
+        self.process.kill()
+        self.process.communicate()
 
 
 class Postgres(sink_targets.Postgres):
@@ -71,14 +102,24 @@ class Postgres(sink_targets.Postgres):
             raise
         return True
 
+    def session(self, user: str, password: str) -> "Session":
+        return Session([self.programs + "psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-U", user,
+                        self.url], PGPASSWORD=password)
+
     def log(self):
         with open(self.folder + "/output", errors="replace") as f:
             return f.read()
 
 
+class Postgres17(Postgres):
+    programs = SERVERS + "/postgresql17/bin/"
+
+
 class MariaDB(sink_targets.Server):
     """Only `make conformance` installs it. sql() runs as root, and returns rows of texts."""
     driver, plugin = "mysql", "mysql-database-plugin"
+    program, may_kill = "mariadb", "CONNECTION ADMIN"
+    PLUGINS = "--plugin-dir=" + SERVERS + "/mariadb/usr/lib/mysql/plugin"
 
     @property
     def url(self):
@@ -88,33 +129,50 @@ class MariaDB(sink_targets.Server):
     def vault_url(self):
         return "{{username}}:{{password}}@tcp(127.0.0.1:%d)/" % self.port
 
+    def install(self, options: list[str]) -> None:
+        subprocess.run(["mariadb-install-db", *options, "--innodb-log-file-size=4M",
+                        "--skip-test-db", "--auth-root-authentication-method=normal"], check=True,
+                       capture_output=True)
+
+    def server(self, options: list[str]) -> list[str]:
+        return [shutil.which("mariadbd") or "/usr/sbin/mariadbd", *options,
+                "--innodb-log-file-size=4M"]
+
     def start(self):
         options = ["--no-defaults", "--datadir=" + self.folder + "/data", "--skip-name-resolve",
-                   "--innodb-log-file-size=4M", *([] if os.getuid() else ["--user=root"])]
+                   *([] if os.getuid() else ["--user=root"])]
         is_new = not os.path.exists(self.folder + "/data")
         if is_new:
-            subprocess.run(["mariadb-install-db", *options, "--skip-test-db",
-                            "--auth-root-authentication-method=normal"], check=True,
-                           capture_output=True)
-        self.spawn([shutil.which("mariadbd") or "/usr/sbin/mariadbd", *options,
-                    "--bind-address=127.0.0.1", "--port=%d" % self.port,
+            self.install(options)
+        self.spawn([*self.server(options), "--bind-address=127.0.0.1", "--port=%d" % self.port,
                     "--socket=" + self.folder + "/socket", *self.args])
         wait_until(lambda: self.client("root", "", "DO 1").returncode == 0, sink_targets.SECONDS,
-                   "MariaDB is ready")
+                   "the database is ready")
         if is_new:
             self.add_account(ADMIN, ADMIN_PASSWORD)
-            self.sql(f"GRANT CREATE USER, SELECT ON *.* TO {ADMIN} WITH GRANT OPTION")
+            self.sql(f"GRANT CREATE USER, SELECT, PROCESS, {self.may_kill} ON *.* TO {ADMIN} "
+                     "WITH GRANT OPTION")
 
     def stop(self):
         self.process.terminate()
         self.process.wait()
         self.process = None
 
+    def command(self, user: str, password: str) -> list[str]:
+        return [self.program, "--no-defaults", "-h127.0.0.1", "-P%d" % self.port, "-NBr",
+                "--default-character-set=utf8mb4", "--user=" + user, "--password=" + password]
+
     def client(self, user, password, text):
-        return subprocess.run(["mariadb", "--no-defaults", "-h127.0.0.1", "-P%d" % self.port,
-                               "--default-character-set=utf8mb4", "-NBr", "--user=" + user,
-                               "--password=" + password, "-e", text],
-                              capture_output=True, text=True)
+        return subprocess.run([*self.command(user, password), "-e", text], capture_output=True,
+                              text=True)
+
+    def session(self, user: str, password: str) -> Session:
+        return Session([*self.command(user, password), "--unbuffered", "--skip-reconnect"])
+
+    def log(self) -> str:
+        """The error log, and the logs that --log-bin=log-binary or the like switch on."""
+        names = [self.folder + "/output", *glob.glob(self.folder + "/data/log-*")]
+        return "".join(pathlib.Path(name).read_text("latin-1") for name in names)
 
     def sql(self, text):
         done = self.client("root", "", text)
@@ -132,3 +190,17 @@ class MariaDB(sink_targets.Server):
         done = self.client(user, password, "DO 1")
         assert done.returncode == 0 or "Access denied" in done.stderr, done.stderr
         return done.returncode == 0
+
+
+class MySQL(MariaDB):
+    program, may_kill = SERVERS + "/mysql/bin/mysql", "CONNECTION_ADMIN"
+
+    def server(self, options: list[str]) -> list[str]:
+        return [self.program + "d", *options, "--innodb-redo-log-capacity=8M", "--mysqlx=OFF"]
+
+    def install(self, options: list[str]) -> None:
+        first = pathlib.Path(self.folder, "first.sql")
+        first.write_text("CREATE USER root@'127.0.0.1';\n"
+                         "GRANT ALL ON *.* TO root@'127.0.0.1' WITH GRANT OPTION;\n")
+        subprocess.run([*self.server(options), "--initialize-insecure", f"--init-file={first}"],
+                       check=True, capture_output=True)

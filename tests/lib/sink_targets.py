@@ -122,6 +122,7 @@ class Runner(Server):
 class Postgres(Server):
     AS_USER = [] if os.getuid() else ["setpriv", "--reuid=postgres", "--regid=postgres",
                                       "--init-groups"]
+    programs = POSTGRES
 
     @property
     def url(self):
@@ -131,11 +132,11 @@ class Postgres(Server):
         if not os.path.exists(self.folder + "/data"):
             if self.AS_USER:
                 shutil.chown(self.folder, "postgres")
-            subprocess.run([*self.AS_USER, POSTGRES + "initdb", "-N", "-A", "trust", "-E", "UTF8",
-                            "--locale=C", "-U", "postgres", "data"], cwd=self.folder, check=True,
-                           capture_output=True)
-        self.spawn([*self.AS_USER, POSTGRES + "postgres", "-D", "data", "-h", "127.0.0.1", "-k",
-                    self.folder, "-p", str(self.port), *self.args])
+            subprocess.run([*self.AS_USER, self.programs + "initdb", "-N", "-A", "trust", "-E",
+                            "UTF8", "--locale=C", "-U", "postgres", "data"], cwd=self.folder,
+                           check=True, capture_output=True)
+        self.spawn([*self.AS_USER, self.programs + "postgres", "-D", "data", "-h", "127.0.0.1",
+                    "-k", self.folder, "-p", str(self.port), *self.args])
         wait_until(self.ready, SECONDS, "PostgreSQL is ready")
 
     def ready(self):

@@ -47,6 +47,10 @@ class PostgresTest(jobs.DriverCase):
     def test_passwords_stay_out_of_the_log(self):
         self.expect("ok", CREATE, "quiet", "unlogged-1", self.CREATION)
         self.expect("ok", SET_PASSWORD, "quiet", "unlogged-2")
+        for clause in ("PASSWORD\n  '%s'", "password E'%s'", "PASSWORD $$%s$$"):
+            self.expect("ok", SET_PASSWORD, "quiet", "unlogged-%d" % len(clause),
+                        'ALTER ROLE "{{name}}" ' + clause % "{{password}}")
+            self.assertTrue(self.database.logs_in("quiet", "unlogged-%d" % len(clause)))
         self.assertIn("ALTER ROLE \"quiet\" PASSWORD 'SCRAM-SHA-256", self.database.log())
         self.assertNotIn("unlogged-", self.database.log())
 
@@ -71,12 +75,48 @@ class PostgresTest(jobs.DriverCase):
         self.assertIn("63 bytes", self.expect("refused", SET_PASSWORD, "n" * 64, "other"))
 
     def test_the_owner_of_a_table_is_locked_out_and_the_table_stays(self):
-        self.database.add_account("owner", "secret")
+        self.expect("ok", CREATE, "owner", "secret", self.CREATION)
         self.database.sql("CREATE TABLE kept (); ALTER TABLE kept OWNER TO owner")
-        self.assertIn("owner of table kept", self.expect("refused", DROP, "owner"))
+        with self.database.session("owner", "secret") as session:
+            self.assertIn("owner of table kept", self.expect("refused", DROP, "owner"))
+            self.assertFalse(session.runs("SELECT 1"))
+        self.assertEqual(self.database.sql("SELECT has_table_privilege('owner', 'orders', "
+                                           "'SELECT')"), [(False,)])
         self.assertFalse(self.database.logs_in("owner", "secret"))
         self.database.sql("DROP TABLE kept")
         self.expect("ok", DROP, "owner")
+
+    def test_a_session_with_a_temporary_table_and_a_lock_on_its_role_ends(self):
+        self.expect("ok", CREATE, "busy", "secret", self.CREATION)
+        with self.database.session("busy", "secret") as session:
+            self.assertTrue(session.runs("CREATE TEMP TABLE scratch (); BEGIN; "
+                                         "ALTER ROLE busy PASSWORD 'own'"))
+            self.expect("ok", DROP, "busy")
+            self.assertFalse(session.runs("SELECT 1"))
+
+    def test_a_manager_that_does_not_inherit(self):
+        login = ("aloof", "secret")
+        self.database.sql("CREATE ROLE aloof LOGIN CREATEROLE NOINHERIT PASSWORD 'secret'; "
+                          "GRANT SELECT ON orders TO aloof WITH GRANT OPTION")
+        self.expect("ok", CREATE, "heir", "secret", self.CREATION, login=login)
+        with self.database.session("heir", "secret") as session:
+            self.assertTrue(session.runs("ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO PUBLIC"))
+            self.expect("ok", DROP, "heir", login=login)
+            self.assertFalse(session.runs("SELECT 1"))
+        self.assertEqual(self.database.sql("SELECT FROM pg_roles WHERE rolname = 'heir'"), [])
+
+    def test_a_manager_that_may_not_end_sessions_blocks_the_account_and_names_the_grant(self):
+        """The account is a member of the manager, so the manager cannot become a member of it."""
+        login = ("weak", "secret")
+        self.database.sql("CREATE ROLE weak LOGIN CREATEROLE PASSWORD 'secret'; "
+                          "GRANT SELECT ON orders TO weak WITH GRANT OPTION; "
+                          "CREATE ROLE stays LOGIN PASSWORD 'secret' IN ROLE weak")
+        with self.database.session("stays", "secret") as session:
+            self.assertTrue(session.runs("SELECT FROM orders"))
+            self.assertIn("GRANT pg_signal_backend TO weak",
+                          self.expect("refused", DROP, "stays", login=login))
+            self.assertFalse(self.database.logs_in("stays", "secret"))
+            self.assertFalse(session.runs("SELECT FROM orders"))
 
     def test_the_database_gives_up_on_a_lock(self):
         self.database.add_account("locked", "secret")

@@ -2,9 +2,12 @@
 import subprocess
 
 from lib import database_jobs as jobs
-from lib.database_jobs import DROP, SET_PASSWORD
+from lib.database_jobs import CREATE, DROP, SET_PASSWORD
 from lib.databases import ADMIN, ADMIN_PASSWORD, MariaDB
 from lib.seal import sealed_node
+
+# As long as the server's passwords.
+FIRST, SECOND = "Unlogged-1".ljust(32, "x"), "Unlogged-2".ljust(32, "y")
 
 
 class MariaDBTest(jobs.DriverCase):
@@ -14,7 +17,9 @@ class MariaDBTest(jobs.DriverCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.database = cls.enterClassContext(MariaDB())
+        cls.database = cls.enterClassContext(MariaDB(
+            MariaDB.PLUGINS, "--plugin-load-add=auth_ed25519", "--log-bin=log-binary",
+            "--general-log", "--general-log-file=log-general"))
 
     def test_rotation(self):
         self.rotate_through(self.enterContext(sealed_node()))
@@ -42,12 +47,63 @@ class MariaDBTest(jobs.DriverCase):
         self.expect("ok", DROP, "two")
         self.assertNotIn("two", self.database.accounts())
 
-    def test_a_user_who_cannot_read_the_accounts(self):
+    def test_a_manager_without_grants_is_told_which_it_needs(self):
+        login = ("blind", "secret")
         for name in ("blind", "app"):
             self.database.add_account(name, "secret")
         self.database.sql("GRANT CREATE USER ON *.* TO blind")
-        self.expect("ok", SET_PASSWORD, "app", "other", login=("blind", "secret"))
-        self.assertTrue(self.database.logs_in("app", "other"))
+        self.assertIn("GRANT SELECT ON mysql.user TO blind",
+                      self.expect("refused", SET_PASSWORD, "app", "other", login=login))
+        with self.database.session("app", "secret") as session:
+            for grant in ("PROCESS", "CONNECTION ADMIN"):
+                self.assertIn("GRANT PROCESS, CONNECTION ADMIN ON *.* TO blind",
+                              self.expect("refused", DROP, "app", login=login))
+                self.assertFalse(self.database.logs_in("app", "secret"))
+                self.database.sql(f"GRANT {grant} ON *.* TO blind")
+            self.expect("ok", DROP, "app", login=login)
+            self.assertFalse(session.runs("SELECT 1"))
+
+    def test_an_account_keeps_its_plugin_and_no_log_has_its_password(self):
+        for name, plugin, clause in (
+                ("by", "mysql_native_password", "BY\n'{{password}}'"),
+                ("via", "mysql_native_password",
+                 'WITH mysql_native_password AS PASSWORD("{{password}}")'),
+                ("curve", "ed25519", "VIA ed25519 USING PASSWORD( '{{password}}' )")):
+            self.expect("ok", CREATE, name, FIRST, "CREATE USER {{name}}_ IDENTIFIED " + clause,
+                        "RENAME USER {{name}}_ TO `{{name}}`")
+            self.assertTrue(self.database.logs_in(name, FIRST))
+            self.expect("ok", SET_PASSWORD, name, SECOND)
+            self.assertTrue(self.database.logs_in(name, SECOND))
+            self.expect("ok", SET_PASSWORD, name, FIRST,
+                        "SET PASSWORD FOR '{{name}}' = PASSWORD('{{password}}')")
+            self.expect("ok", login=(name, FIRST))
+            self.assertEqual(
+                self.database.sql(f"SELECT plugin FROM mysql.user WHERE User = '{name}'"),
+                [(plugin,)])
+        self.assertIn("IDENTIFIED VIA ed25519", self.database.log())
+        self.assertNotIn("Unlogged", self.database.log())
+
+    def test_an_account_that_would_lose_a_method_is_refused(self):
+        self.database.sql("CREATE USER local IDENTIFIED VIA unix_socket; CREATE USER either "
+                          "IDENTIFIED VIA unix_socket OR ed25519 USING PASSWORD('x')")
+        self.assertIn("unix_socket", self.expect("refused", SET_PASSWORD, "local", FIRST))
+        self.assertIn("several", self.expect("refused", SET_PASSWORD, "either", FIRST))
+
+    def test_a_server_that_validates_passwords_logs_none(self):
+        with MariaDB(MariaDB.PLUGINS, "--plugin-load-add=simple_password_check",
+                     "--log-bin=log-binary", "--general-log-file=log-general") as strict:
+            strict.add_account("app", ADMIN_PASSWORD)
+            self.assertIn("GRANT UPDATE ON mysql.* TO manager",
+                          self.expect("refused", SET_PASSWORD, "app", FIRST, url=strict.url))
+            strict.sql("GRANT UPDATE ON mysql.* TO manager")
+            self.expect("ok", SET_PASSWORD, "app", FIRST, url=strict.url)
+            self.expect("ok", CREATE, "new", SECOND, self.CREATION, url=strict.url)
+            self.assertTrue(strict.logs_in("app", FIRST) and strict.logs_in("new", SECOND))
+            strict.sql("SET GLOBAL general_log = 1")
+            self.assertIn("general_log",
+                          self.expect("refused", SET_PASSWORD, "app", SECOND, url=strict.url))
+            self.assertIn("SET PASSWORD", strict.log())
+            self.assertNotIn("Unlogged", strict.log())
 
     def test_tls(self):
         for mode in ("true", "skip-verify"):

@@ -24,6 +24,7 @@ from lib.vault_servers import Client, Confman
 pytestmark = pytest.mark.check
 GATE = "SET LOCAL lock_timeout = 0; SELECT pg_advisory_xact_lock(1);"
 DROP = 'DROP ROLE "{{name}}";'
+FAILURES = "confman_database_job_failures_total"
 
 
 @pytest.fixture(name="running", scope="module")
@@ -247,6 +248,55 @@ def test_a_database_that_hangs_delays_no_revocation_in_another(root, db):
         root.write("sys/leases/revoke", lease_id=lease)
         assert dynamic_accounts(db) == slow and first <= waiting()
     wait_until(lambda: not dynamic_accounts(db), 60, "the other accounts are dropped")
+
+
+def test_databases_that_hang_delay_no_rotation_or_account_of_another(root, db):
+    """Each has more rotations than it gets jobs, and together they take all shared jobs."""
+    sick = [(d, f"static-{d}-{i}") for d in range(9) for i in range(4)]
+    for name in ("static-well", *(name for _, name in sick)):
+        db.add_account(name, "old")
+    for d in range(9):
+        root.write(f"database/config/sick{d}",
+                   **connection(db, connection_url=f"{db.vault_url}&application_name=sick{d}"))
+    for d, name in sick:
+        root.write("database/static-roles/" + name, db_name=f"sick{d}", username=name,
+                   rotation_period="1h", rotation_statements="SET LOCAL statement_timeout = 0;"
+                   + GATE + """ALTER ROLE "{{name}}" PASSWORD '{{password}}'""")
+    root.write("database/static-roles/well", db_name="db", username="static-well",
+               rotation_period="1h")
+
+    def waiting():
+        return set(db.sql("SELECT pid FROM pg_locks WHERE NOT granted"))
+    with ThreadPoolExecutor(len(sick)) as pool, closed_gate(db):
+        for _, name in sick:
+            pool.submit(root.ask, "PUT", "database/rotate-role/" + name)
+        wait_until(lambda: len(waiting()) >= 24, 60, "the jobs hang")
+        failures = root.node.rest.using(token=root.token).metric(FAILURES)
+        root.write("database/rotate-role/well")
+        root.write("sys/leases/revoke", lease_id=issue(root)[0])
+        assert root.node.rest.using(token=root.token).metric(FAILURES) == failures == 0
+
+
+@pytest.mark.cluster
+def test_a_full_disk_ends_leases_and_publishes_a_password_that_is_set(db, tmp_path: Path):
+    port = free_port()
+    with Cluster(1, small_disks=True, args=["--seal-key-file", make_key(str(tmp_path)),
+                                            "--vault-listen", "127.0.0.1:%d" % port]) as cluster:
+        server, member = Client(port), cluster.leader()
+        mount(server, db)
+        lease, user, password = issue(server)
+        db.add_account("static", "old")
+        server.write("database/static-roles/one", db_name="db", username="static",
+                     rotation_period="1h")
+        member.fill_disk()
+        wait_until(lambda: member.rest.ask("PUT", "/v1/keys/k", "x").status == 507, 60, "no space")
+        with db.session(user, password) as session:
+            server.write("sys/leases/revoke", lease_id=lease)
+            assert not session.runs("SELECT 1") and not dynamic_accounts(db)
+        before = server.read("database/static-creds/one")["password"]
+        server.write("database/rotate-role/one")
+        assert db.logs_in("static", server.read("database/static-creds/one")["password"])
+        assert not db.logs_in("static", before)
 
 
 def test_a_restored_cluster_waits_until_it_is_resumed(root, db):

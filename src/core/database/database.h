@@ -21,6 +21,9 @@
 #define DATABASE_ROTATIONS "confman/database/rotation/"
 /* One key for each account that confman manages, whose value names what manages it. */
 #define DATABASE_ACCOUNTS "confman/database/account/"
+/* The leases of dynamic accounts (node/vault/database/lease.h). */
+#define DATABASE_LEASES "confman/database/lease/"
+#define DATABASE_LEASES_ENDED DATABASE_LEASES "ended/"
 
 enum {
     DATABASE_NAME_MAX = 256,   /* bytes */
@@ -68,7 +71,7 @@ struct rotation {
     int active;               /* index of the published account and password */
     struct span passwords[2]; /* passwords[active] is empty before the first rotation */
     bool requested;           /* the next rotation starts as soon as it can */
-    bool confirmed;           /* an operator has allowed the retirement without proof */
+    bool confirmed;           /* an operator wants the retirement now, without proof */
     int64_t count;            /* passwords published so far */
     int64_t published_ms;     /* when the last one was published, or the rotation was resumed */
     int64_t version;          /* the secret's version that has it */
@@ -116,6 +119,7 @@ enum rotation_action {
     ROTATION_STORE,   /* store `next` */
     ROTATION_CREATE,  /* store `next` with a new password in passwords[slot] */
     ROTATION_PUBLISH, /* store `next`, and publish its active password in the same transaction */
+    ROTATION_END_SESSIONS, /* of accounts[slot] */
 };
 
 struct rotation_step {
@@ -145,6 +149,7 @@ struct rotation_memory {
     int progress;      /* 1 once the idle password is set, and 2 once it has logged in */
     int repair;        /* 1 once the active password was refused, and 2 once it is set again */
     bool active_works; /* as of the last check */
+    enum { SESSIONS_OPEN, SESSIONS_ENDED, SESSIONS_REFUSED } sessions; /* of the retired account */
     enum rotation_action job;
     bool job_verifies;
 };

@@ -24,7 +24,7 @@ static struct rotation_step enter(const struct rotation *r, enum rotation_action
     struct rotation_step s = { action, !r->active, *r };
     s.next.phase = phase;
     s.next.error = SPAN_NONE;
-    s.next.confirmed = false;
+    s.next.confirmed = r->confirmed && phase == ROTATION_RETIRING;
     s.next.requested = r->requested && phase != ROTATION_PREPARING;
     return s;
 }
@@ -81,6 +81,18 @@ static bool has_passed(const struct rotation *r, const struct rotation_facts *f,
     return f->clock_is_trusted && f->wall_ms - r->published_ms >= ms;
 }
 
+/* Only `rotation confirm` ends sessions, so pools survive a schedule and Vault's rotate-role. A
+ * manager that may not end them does not hold up the next password. */
+static struct rotation_step finish_retirement(const struct rotation *r, struct rotation_memory *m,
+                                              bool due)
+{
+    struct span name_space, path;
+    if (r->confirmed && rotation_get_secret(r, &name_space, &path) &&
+        m->sessions != SESSIONS_ENDED && !(due && m->sessions == SESSIONS_REFUSED))
+        return job(m, ROTATION_END_SESSIONS, !r->active, false);
+    return enter(r, ROTATION_STORE, ROTATION_IDLE);
+}
+
 static struct rotation_step advance(const struct rotation *r, const struct rotation_facts *f,
                                     struct rotation_memory *m)
 {
@@ -91,8 +103,7 @@ static struct rotation_step advance(const struct rotation *r, const struct rotat
     if (r->phase == ROTATION_PREPARING)
         return prepare(r, f, m);
     if (r->phase == ROTATION_RETIRING)
-        return m->progress ? enter(r, ROTATION_STORE, ROTATION_IDLE)
-                           : job(m, ROTATION_SET, !r->active, false);
+        return m->progress ? finish_retirement(r, m, due) : job(m, ROTATION_SET, !r->active, false);
     if (r->phase == ROTATION_WAITING && unused && quiet && m->active_works)
         return enter(r, ROTATION_CREATE, ROTATION_RETIRING);
     if (r->phase == ROTATION_IDLE && due && quiet)
@@ -112,6 +123,7 @@ struct rotation_step rotation_next_step(const struct rotation *r, const struct r
     m->job_verifies = false;
     if (stamp != m->stamp) {
         m->stamp = stamp;
+        m->sessions = SESSIONS_OPEN;
         m->progress = m->repair = 0;
     }
     /* A request clears the error, and so ends the wait. */
@@ -159,12 +171,23 @@ static bool on_verified(const struct rotation *r, struct rotation_memory *m,
     return true;
 }
 
+static bool on_sessions_ended(struct rotation_memory *m, enum rotation_outcome outcome,
+                              int64_t now_ms)
+{
+    m->sessions = outcome == ROTATION_OK       ? SESSIONS_ENDED
+                  : outcome == ROTATION_FAILED ? SESSIONS_REFUSED
+                                               : SESSIONS_OPEN;
+    return outcome != ROTATION_OK && back_off(m, now_ms);
+}
+
 bool rotation_on_outcome(const struct rotation *r, struct rotation_memory *m,
                          enum rotation_outcome outcome, int64_t now_ms)
 {
     bool sets = m->job == ROTATION_SET;
     if (sets && outcome == ROTATION_UNKNOWN)
         m->quiet_ms = now_ms + m->settle_ms;
+    if (m->job == ROTATION_END_SESSIONS)
+        return on_sessions_ended(m, outcome, now_ms);
     if (m->job_verifies)
         return on_verified(r, m, outcome, now_ms);
     /* The administrator's old password is refused if an earlier job has already replaced it. */

@@ -21,6 +21,8 @@ struct world {
         struct login set;
     } late[LATE_MAX];
     int faults; /* percent of the steps */
+    int endings; /* attempts to end sessions */
+    bool may_not_end;
 };
 
 static struct world w;
@@ -84,6 +86,11 @@ static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
         }
     if (faulty)
         return ROTATION_UNKNOWN;
+    if (s->action == ROTATION_END_SESSIONS) {
+        EXPECT(works(l) && s->slot != w.r.active);
+        w.endings++;
+        return w.may_not_end ? ROTATION_FAILED : ROTATION_OK;
+    }
     if (sets)
         w.database[l.account] = l.password;
     return works(l) ? ROTATION_OK : ROTATION_LOGIN_REFUSED;
@@ -103,7 +110,8 @@ static void step(void)
     w.f.secret_differs = w.published.password != login_of(&w.r, w.r.active).password;
     struct rotation_step s = rotation_next_step(&w.r, &w.f, &w.m);
     bool faulty = s.action != ROTATION_NOTHING && chance(w.faults), crashes = faulty && chance(50);
-    if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN) {
+    if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN ||
+        s.action == ROTATION_END_SESSIONS) {
         enum rotation_outcome outcome = run_job(&s, faulty);
         if (rotation_on_outcome(&w.r, &w.m, outcome, w.f.now_ms))
             w.r.error = outcome == ROTATION_OK ? SPAN_NONE : SPAN("failed");
@@ -147,6 +155,37 @@ TEST(rotation_retires_the_old_password_only_with_proof_or_confirmation)
     while (w.r.phase != ROTATION_IDLE)
         step();
     EXPECT(!works((struct login){ 1, 0 }) && !w.r.confirmed);
+}
+
+static void run_until(enum rotation_phase phase)
+{
+    for (int i = 0; i < STEPS && w.r.phase != phase; i++)
+        step();
+}
+
+TEST(rotation_ends_sessions_only_when_a_secret_is_confirmed)
+{
+    for (int i = 0; i < 4; i++) {
+        bool confirmed = i & 1, has_secret = i & 2;
+        begin(1, has_secret ? "secret/n/p" : "vault/d/r", true);
+        run_until(ROTATION_WAITING);
+        w.r.confirmed = confirmed;
+        run_until(ROTATION_IDLE);
+        EXPECT(w.r.phase == ROTATION_IDLE && w.endings == (confirmed && has_secret));
+    }
+}
+
+TEST(rotation_reports_sessions_that_it_cannot_end_until_the_next_password_is_due)
+{
+    begin(1, "secret/n/p", true);
+    w.r.period_ms = 0;
+    run_until(ROTATION_WAITING);
+    w.r.confirmed = w.may_not_end = true;
+    run_until(ROTATION_IDLE);
+    EXPECT(w.r.phase == ROTATION_RETIRING && w.r.error.len && !works((struct login){ 1, 0 }));
+    w.r.requested = true;
+    run_until(ROTATION_WAITING);
+    EXPECT(w.r.count == 2);
 }
 
 TEST(rotation_of_one_account_always_has_the_password_in_its_record)

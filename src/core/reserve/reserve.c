@@ -4,6 +4,7 @@
 #include "core/bearer/bearer.h"
 #include "core/catalog/catalog.h"
 #include "core/config/config.h"
+#include "core/database/database.h"
 #include "core/flagset/flagset.h"
 #include "core/keys/keys.h"
 #include "core/rollout/rollout.h"
@@ -330,6 +331,51 @@ static bool rejects_draft(const struct write *w)
     return false;
 }
 
+/* True if the put ends a database account's lease, which happens once. An account's claim is
+ * written again with a lease that ends during its creation. */
+static bool ends_lease(const struct write *w)
+{
+    return span_starts(w->put->key, w->old ? SPAN(DATABASE_ACCOUNTS) : SPAN(DATABASE_LEASES_ENDED));
+}
+
+static bool retries_revocation(const struct write *w)
+{
+    return span_starts(w->put->key, SPAN(DATABASE_LEASES_ENDED));
+}
+
+static bool read_rotations(const struct kv *kv, const struct kv_put *put, struct rotation *was,
+                           struct rotation *now)
+{
+    const struct kv_version *old = kv_get(kv, put->key, 0);
+    return old && span_starts(put->key, SPAN(DATABASE_ROTATIONS)) &&
+           rotation_read(kv_value(old), was) && rotation_read(put->value, now);
+}
+
+/* True if the put is part of a step towards the end of a rotation that has begun, such as the
+ * publication of a password that is already set. The rotation of a manager ends with a delete. */
+static bool finishes_rotation(const struct write *w)
+{
+    struct rotation was, now;
+    for (size_t i = 0; i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_DELETE && span_starts(op->del.key, SPAN(DATABASE_ROTATIONS)))
+            return deletes_any_key(w->kv, &op->del, w->arena);
+        if (op->type == KV_OP_PUT && read_rotations(w->kv, &op->put, &was, &now))
+            return now.count > was.count ||
+                   (was.phase != ROTATION_IDLE &&
+                    (now.phase != was.phase || (now.confirmed && !was.confirmed)));
+    }
+    return false;
+}
+
+/* True for requests and errors. A schedule starts no rotation while the store is full. */
+static bool updates_rotation(const struct write *w)
+{
+    struct rotation was, now;
+    return read_rotations(w->kv, w->put, &was, &now) &&
+           (was.requested || was.phase == ROTATION_PREPARING || now.phase != ROTATION_PREPARING);
+}
+
 /* The puts that a full store still accepts. The first matching row applies, and `class` is the
  * highest priority that the put can get.
  *
@@ -356,6 +402,12 @@ static const struct rule {
     { KEYS_VAULT, disables_mount, RESERVE_EMERGENCY, true },
     { KEYS_VAULT, revokes_mount_tokens, RESERVE_LOGIN, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
+    { KEYS_DATABASE, ends_lease, RESERVE_EMERGENCY, true },
+    { KEYS_DATABASE, finishes_rotation, RESERVE_EMERGENCY, true },
+    { KEYS_DATABASE, retries_revocation, RESERVE_LOGIN, true },
+    { KEYS_DATABASE, updates_rotation, RESERVE_LOGIN, true },
+    { KEYS_DATABASE_SEEN, always, RESERVE_LOGIN, true },
+    { KEYS_SECRET, finishes_rotation, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, changes_only_versions, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
     { KEYS_MESH_ROOT, overwrites, RESERVE_EMERGENCY, true },
@@ -435,7 +487,8 @@ static enum reserve_class class_of_put(const struct write *w, const struct rule 
 {
     if (rule->keys == KEYS_ACCOUNT)
         return class_of_account_edit(w, m->auth, r->goal);
-    if (rule->keys == KEYS_SECRET && !withdraws_version(w->old, w->put->value, w->arena))
+    if (rule->keys == KEYS_SECRET && rule->fits != finishes_rotation &&
+        !withdraws_version(w->old, w->put->value, w->arena))
         return RESERVE_LOGIN;
     return rule->class;
 }
@@ -655,6 +708,8 @@ static bool might_be_emergency_write(const struct kv *kv, struct span key, struc
     case KEYS_MESH_REVOKED:
     case KEYS_CLUSTER_CA:
         return true;
+    case KEYS_DATABASE:
+        return span_starts(key, SPAN(DATABASE_LEASES_ENDED)) && !kv_get(kv, key, 0);
     case KEYS_VAULT:
         return span_starts(key, SPAN(BEARER_MOUNT_MARKERS)) && !kv_get(kv, key, 0);
     default:
@@ -672,6 +727,7 @@ enum reserve_class space_reserve_put_priority(const struct kv *kv, struct span k
      * the reserve: they are frequent, and revoking a secret ID takes a delete, not a put. */
     int keys = keys_find_reserved_prefix(key);
     if (keys == KEYS_APPROLE || keys == KEYS_POLICY || keys == KEYS_TRANSIT ||
+        span_starts(key, SPAN(DATABASE_ROTATIONS)) ||
         (keys == KEYS_VAULT && !span_starts(key, SPAN(KEYS_SECRET_IDS))))
         return RESERVE_LOGIN;
     return RESERVE_NONE;
@@ -681,5 +737,6 @@ bool deleting_key_might_revoke_access(struct span key)
 {
     int keys = keys_find_reserved_prefix(key);
     return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||
-           keys == KEYS_VAULT || keys == KEYS_SECRET || keys == KEYS_MOUNT || keys == KEYS_TRANSIT;
+           keys == KEYS_VAULT || keys == KEYS_SECRET || keys == KEYS_MOUNT ||
+           keys == KEYS_TRANSIT || keys == KEYS_DATABASE;
 }

@@ -139,7 +139,7 @@ static bool decode_job(struct sql_session *s, struct span in, int64_t *deadline_
     uint8_t action = 0;
     bool good = span_whole(&in, deadline_ms) && *deadline_ms > 0 &&
                 span_whole(&in, &j->expiration_ms) && span_u8(&in, &action) &&
-                action <= DATABASE_LIST_ACCOUNTS;
+                action <= DATABASE_END_SESSIONS;
     for (size_t i = 0; good && i < sizeof(texts) / sizeof(*texts); i++)
         good = take_text(s, &in, texts[i]);
     while (good && in.len) {

@@ -3,6 +3,7 @@
 #include <mariadb/mysql.h>
 #include <mariadb/mysqld_error.h>
 #include "base/text.h"
+#include "io/cipher/cipher.h"
 #include "io/library/library.h"
 #include "io/sql/sql_int.h"
 
@@ -10,7 +11,8 @@
 #define FUNCTIONS(X) \
     X(mysql_init) X(mysql_options) X(mysql_real_connect) X(mysql_get_ssl_cipher) X(mysql_close) \
     X(mysql_errno) X(mysql_error) X(mysql_query) X(mysql_store_result) X(mysql_fetch_row) \
-    X(mysql_free_result) X(mysql_next_result) X(mysql_real_escape_string)
+    X(mysql_free_result) X(mysql_next_result) X(mysql_real_escape_string) X(mysql_select_db) \
+    X(mysql_get_server_info)
 /* clang-format on */
 static struct {
     FUNCTIONS(LIBRARY_POINTER)
@@ -66,13 +68,15 @@ static bool connect_mysql(struct sql_session *s)
     if (url.ca_file.len)
         my.mysql_options(m, MYSQL_OPT_SSL_CA, text_or_null(s, url.ca_file));
     if (!my.mysql_real_connect(m, text_or_null(s, url.host), sql_text(s->job.user),
-                               sql_text(s->job.user_password), text_or_null(s, url.database),
-                               url.port, text_or_null(s, url.socket), CLIENT_MULTI_STATEMENTS))
+                               sql_text(s->job.user_password), NULL, url.port,
+                               text_or_null(s, url.socket), CLIENT_MULTI_STATEMENTS))
         return fail(s, true);
     /* Unless it verifies the certificate, the library falls back to plain text. */
     if (url.tls >= TLS_UNVERIFIED && !my.mysql_get_ssl_cipher(m))
         return sql_fail(s, DATABASE_UNREACHABLE, "the URL asks for TLS, but the database has none");
-    return true;
+    /* Accounts belong to the server, so a manager needs no privilege in the database. */
+    return !url.database.len || !my.mysql_select_db(m, text_or_null(s, url.database)) ||
+           my.mysql_errno(m) == ER_DBACCESS_DENIED_ERROR || fail(s, true);
 }
 
 static void close_mysql(struct sql_session *s)
@@ -102,27 +106,222 @@ static const char *escape(struct sql_session *s, struct span text)
     return out;
 }
 
-/* A name has one account for each host that it may log in from. Sets *list to all of them, each
- * followed by `suffix`, or to NULL if there are none. If the user may not read the table of
- * accounts, the host is taken to be '%', as in Vault. */
-static bool find_accounts(struct sql_session *s, const char *name, const char *suffix,
-                          const char **list)
+static bool is_mariadb(struct sql_session *s)
 {
-    struct span hosts = SPAN("%");
-    if (RUN(s, "SELECT Host FROM mysql.user WHERE User = '%s'", name))
-        hosts = buf_all(&s->rows);
-    else if (s->result.outcome != DATABASE_REFUSED)
+    return strstr(my.mysql_get_server_info(s->connection), "MariaDB");
+}
+
+/* ---- accounts ---- */
+
+/* A name has one account for each host that it may log in from. */
+struct accounts {
+    const char *name; /* escaped */
+    struct span rows; /* a line "PLUGIN HOST" for each */
+};
+
+/* If the manager may not read the table of accounts, the host is taken to be '%', as in Vault, and
+ * the plugin is empty. */
+static bool find_accounts(struct sql_session *s, struct accounts *a)
+{
+    bool known =
+        RUN(s, "SELECT CONCAT(plugin, ' ', Host) FROM mysql.user WHERE User = '%s'", a->name);
+    a->rows = known ? arena_copy(&s->arena, buf_all(&s->rows)) : SPAN(" %");
+    return known || sql_was_refused(s);
+}
+
+/* Removes the first account from `a`, and returns it as SQL. */
+static const char *next_account(struct sql_session *s, struct accounts *a, struct span *plugin)
+{
+    struct span host = span_cut(&a->rows, '\n');
+    *plugin = span_cut(&host, ' ');
+    return arena_format(&s->arena, "'%s'@'%s'", a->name, escape(s, host));
+}
+
+/* Returns all the accounts, each followed by `suffix`. */
+static const char *list_accounts(struct sql_session *s, struct accounts a, const char *suffix)
+{
+    const char *list = "";
+    for (struct span plugin; a.rows.len;)
+        list = arena_format(&s->arena, "%s%s%s%s", list, list[0] ? ", " : "",
+                            next_account(s, &a, &plugin), suffix);
+    return list;
+}
+
+static bool run_templates(struct sql_session *s, const struct sql_rewrite *rewrites)
+{
+    static const struct sql_rewrite none[] = { { 0 } };
+    return run(s, "BEGIN") && sql_run_templates(s, rewrites ? rewrites : none, run) &&
+           run(s, "COMMIT");
+}
+
+/* ---- passwords in MariaDB ---- */
+
+/* MySQL removes passwords from the statements that it logs. MariaDB does not, so it gets hashes,
+ * unless a plugin that validates passwords insists on seeing them. */
+enum password_form {
+    FORM_HASH,
+    FORM_CLEAR,       /* the binary and general logs are off */
+    FORM_SET_PASSWORD /* the only statement whose password is hashed for the binary log */
+};
+
+static bool choose_form(struct sql_session *s, enum password_form *form)
+{
+    if (!run(s, "SELECT IF(@@general_log, 'general', IF(@@log_bin, 'binary', 'none')) "
+                "FROM information_schema.PLUGINS WHERE PLUGIN_TYPE = 'PASSWORD VALIDATION' "
+                "AND PLUGIN_STATUS = 'ACTIVE' AND @@strict_password_validation LIMIT 1"))
         return false;
-    for (*list = NULL; hosts.len;)
-        *list = arena_format(&s->arena, "%s%s'%s'@'%s'%s", *list ? *list : "", *list ? ", " : "",
-                             name, escape(s, span_cut(&hosts, '\n')), suffix);
+    struct span log = buf_all(&s->rows);
+    *form = !log.len ? FORM_HASH : span_is(log, "none\n") ? FORM_CLEAR : FORM_SET_PASSWORD;
+    return !span_is(log, "general\n") ||
+           sql_fail(s, DATABASE_REFUSED,
+                    "MariaDB accepts no hash, and its general log would record the password; "
+                    "switch off strict_password_validation or general_log");
+}
+
+/* Returns the hash in quotes, or NULL. */
+static const char *quote_hash(struct sql_session *s, struct span plugin)
+{
+    const char *hash = sql_hash_for_mariadb(s, plugin);
+    return hash ? arena_format(&s->arena, " '%s'", hash) : NULL;
+}
+
+/* IDENTIFIED BY would switch the account to mysql_native_password, so the plugin is named. */
+static bool set_in_mariadb(struct sql_session *s, struct accounts a, enum password_form form)
+{
+    const char *clear = arena_format(&s->arena, "PASSWORD('%s')", escape(s, s->job.password));
+    for (struct span plugin; a.rows.len;) {
+        const char *account = next_account(s, &a, &plugin), *hash = quote_hash(s, plugin);
+        if (!plugin.len)
+            return sql_fail(s, DATABASE_REFUSED,
+                            "keeping the account's plugin needs GRANT SELECT ON mysql.user TO %s",
+                            sql_text(s->job.user));
+        if (!hash)
+            return sql_fail(s, DATABASE_REFUSED,
+                            "%s uses the plugin %.*s; use ed25519 or mysql_native_password",
+                            account, SPAN_ARG(plugin));
+        if (form != FORM_SET_PASSWORD) {
+            if (!RUN(s, "ALTER USER %s IDENTIFIED VIA %.*s USING %s", account, SPAN_ARG(plugin),
+                     form == FORM_HASH ? hash : clear))
+                return false;
+        } else if (!RUN(s, "SET PASSWORD FOR %s = %s", account, clear)) {
+            return my.mysql_errno(s->connection) == ER_DBACCESS_DENIED_ERROR &&
+                   sql_fail(s, DATABASE_REFUSED,
+                            "MariaDB accepts no hash, so keeping the password out of the binary "
+                            "log needs GRANT UPDATE ON mysql.* TO %s",
+                            sql_text(s->job.user));
+        }
+    }
     return true;
+}
+
+#define QUOTED SQL_SPACE "['\"]" SQL_PASSWORD "['\"]"
+#define CALL SQL_SPACE "PASSWORD" SQL_SPACE "[(]" QUOTED SQL_SPACE "[)]"
+#define USING SQL_SPACE "(USING|AS)"
+
+static bool run_templates_with_hashes(struct sql_session *s, struct accounts a)
+{
+    const char *native = quote_hash(s, SPAN("mysql_native_password"));
+    const struct sql_rewrite rewrites[] = {
+        { "(IDENTIFIED" SQL_SPACE "BY)" QUOTED,
+          native ? arena_format(&s->arena, " PASSWORD%s", native) : NULL },
+        { "(mysql_native_password" USING ")" CALL, native },
+        { "(ed25519" USING ")" CALL, quote_hash(s, SPAN("ed25519")) },
+        { "(SET" SQL_SPACE "PASSWORD[^=;]*=)" CALL, quote_hash(s, span_cut(&a.rows, ' ')) },
+        { 0 }
+    };
+    return run_templates(s, rewrites);
+}
+
+/* The binary log gets a password that is replaced at once. */
+static bool run_templates_with_decoy(struct sql_session *s, struct accounts a)
+{
+    unsigned long long random[2];
+    cipher_random(random, sizeof(random));
+    const char *decoy = arena_format(&s->arena, "Aa1-Bb2_%016llx%016llX", random[0], random[1]);
+    const struct sql_rewrite rewrites[] = { { "((IDENTIFIED" SQL_SPACE "BY|(USING|AS)" SQL_SPACE
+                                              "PASSWORD" SQL_SPACE "[(])" SQL_SPACE
+                                              "['\"])" SQL_PASSWORD,
+                                              decoy },
+                                            { 0 } };
+    return run_templates(s, rewrites) && find_accounts(s, &a) &&
+           set_in_mariadb(s, a, FORM_SET_PASSWORD);
+}
+
+static bool write_password_in_mariadb(struct sql_session *s, struct accounts a)
+{
+    enum password_form form;
+    if (!choose_form(s, &form))
+        return false;
+    if (s->job.n_statements)
+        return form == FORM_HASH    ? run_templates_with_hashes(s, a)
+               : form == FORM_CLEAR ? run_templates(s, NULL)
+                                    : run_templates_with_decoy(s, a);
+    if (s->job.action == DATABASE_CREATE)
+        return RUN(s, "CREATE USER '%s'@'%%' IDENTIFIED BY PASSWORD '%s'", a.name,
+                   sql_hash_for_mariadb(s, SPAN("mysql_native_password")));
+    /* ALTER USER would remove the other methods, and SET PASSWORD may leave an old password. */
+    if (RUN(s, "SELECT Priv FROM mysql.global_priv WHERE User = '%s'", a.name) &&
+        span_contains(buf_all(&s->rows), SPAN("\"auth_or\"")))
+        return sql_fail(s, DATABASE_REFUSED, "%s has several authentication methods; give it one",
+                        sql_text(s->job.account));
+    return set_in_mariadb(s, a, form);
+}
+
+/* ---- ending an account ---- */
+
+static bool lacks_grant(struct sql_session *s)
+{
+    return sql_was_refused(s) &&
+           sql_fail(s, DATABASE_REFUSED,
+                    SQL_SESSIONS_REMAIN "need GRANT PROCESS, CONNECTION%cADMIN ON *.* TO %s: %s",
+                    sql_text(s->job.account), is_mariadb(s) ? ' ' : '_', sql_text(s->job.user),
+                    s->result.why);
+}
+
+static bool end_sessions(struct sql_session *s, const char *name)
+{
+    /* Without PROCESS, the list of sessions omits those of others, whereas this table fails. */
+    if (!run(s, "SELECT COUNT(*) FROM information_schema.INNODB_TRX"))
+        return lacks_grant(s);
+    for (int polls = 0; polls < SQL_POLLS_MAX; polls++) {
+        if (!RUN(s, "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = BINARY '%s'", name))
+            return false;
+        if (!s->rows.len)
+            return true;
+        for (struct span ids = arena_copy(&s->arena, buf_all(&s->rows)); ids.len;)
+            if (!RUN(s, "KILL CONNECTION %s", arena_text(&s->arena, span_cut(&ids, '\n'))) &&
+                my.mysql_errno(s->connection) != ER_NO_SUCH_THREAD)
+                return lacks_grant(s);
+        if (!run(s, "DO SLEEP(" SQL_POLL_SECONDS ")"))
+            return false;
+    }
+    return sql_fail(s, DATABASE_UNREACHABLE, SQL_SESSIONS_REMAIN "have not ended yet",
+                    sql_text(s->job.account));
+}
+
+/* The lock comes first, because the statements may fail: MySQL does not drop the definer of a view.
+ * Sessions keep their user's name, so a later job still finds them. */
+static bool drop(struct sql_session *s, struct accounts a)
+{
+    if (!a.rows.len)
+        return end_sessions(s, a.name);
+    const char *list = list_accounts(s, a, "");
+    bool locked = RUN(s, "ALTER USER IF EXISTS %s ACCOUNT LOCK", list);
+    bool dropped =
+        s->job.n_statements ? run_templates(s, NULL) : RUN(s, "DROP USER IF EXISTS %s", list);
+    struct database_result of_drop = s->result;
+    if (!locked && !dropped)
+        return false;
+    if (!dropped)
+        (void)RUN(s, "REVOKE ALL PRIVILEGES, GRANT OPTION FROM %s", list);
+    return end_sessions(s, a.name) &&
+           (dropped || sql_fail(s, of_drop.outcome, SQL_ACCOUNT_REMAINS, of_drop.why));
 }
 
 static bool act_mysql(struct sql_session *s)
 {
     enum database_action action = s->job.action;
-    const char *name = escape(s, s->job.account), *accounts = NULL;
+    struct accounts a = { .name = escape(s, s->job.account) };
     const char *identified =
         arena_format(&s->arena, " IDENTIFIED BY '%s'", escape(s, s->job.password));
     /* Only MariaDB reads the comment; MySQL has no time limit for these statements. */
@@ -135,21 +334,23 @@ static bool act_mysql(struct sql_session *s)
                    "AND User <> '' AND Host <> '' AND LOCATE(CHAR(10), User) = 0 "
                    "AND LOCATE('mysql.', User) <> 1 AND User <> 'mariadb.sys' "
                    "GROUP BY User HAVING SUM(Super_priv = 'Y') = 0 ORDER BY 1",
-                   name);
-    if (!find_accounts(s, name, action == DATABASE_DROP ? "" : identified, &accounts))
+                   a.name);
+    if (action == DATABASE_END_SESSIONS)
+        return end_sessions(s, a.name);
+    if (!find_accounts(s, &a))
         return false;
-    if (action == DATABASE_DROP && !accounts)
-        return true;
-    if (s->job.n_statements)
-        return run(s, "BEGIN") && sql_run_templates(s, NULL, run) && run(s, "COMMIT");
-    if (action == DATABASE_CREATE)
-        return RUN(s, "CREATE USER '%s'@'%%'%s", name, identified);
-    if (!accounts)
+    if (action == DATABASE_DROP)
+        return drop(s, a);
+    if (!a.rows.len && action != DATABASE_CREATE && !s->job.n_statements)
         return sql_fail(s, DATABASE_REFUSED, "the account %s does not exist",
                         sql_text(s->job.account));
-    if (action == DATABASE_SET_PASSWORD)
-        return RUN(s, "ALTER USER %s", accounts);
-    return action == DATABASE_RENEW || RUN(s, "DROP USER IF EXISTS %s", accounts);
+    if (action != DATABASE_RENEW && is_mariadb(s))
+        return write_password_in_mariadb(s, a);
+    if (s->job.n_statements)
+        return run_templates(s, NULL);
+    if (action == DATABASE_CREATE)
+        return RUN(s, "CREATE USER '%s'@'%%'%s", a.name, identified);
+    return action == DATABASE_RENEW || RUN(s, "ALTER USER %s", list_accounts(s, a, identified));
 }
 
 const struct sql_driver sql_mysql = { connect_mysql, act_mysql, close_mysql };

@@ -110,7 +110,7 @@ static bool run(struct sql_session *s, const char *sql)
 /* The job's values as SQL. The verifier is a hash, which keeps the password out of the database's
  * log. */
 struct quoted {
-    const char *identifier, *literal, *verifier;
+    const char *identifier, *literal, *verifier, *oid;
     char expiration[SQL_TIME_BYTES];
 };
 
@@ -151,48 +151,148 @@ static bool begin(struct sql_session *s)
                   "WHERE current_setting('synchronous_commit') = 'off'");
 }
 
-/* Logins are forbidden first, since the rest fails if the account owns something. DROP OWNED then
- * only revokes privileges: it is skipped if it would delete objects. They are not reassigned
- * either, because the account's functions could then run as the administrator. */
-static bool drop(struct sql_session *s, const struct quoted *q)
+typedef bool sql_work(struct sql_session *s, const struct quoted *q);
+
+/* Does the work in a transaction of its own. */
+static bool transact(struct sql_session *s, const struct quoted *q, sql_work *work)
 {
-    if (!RUN(s, "ALTER ROLE %s NOLOGIN; COMMIT", q->identifier) || !begin(s) ||
-        !RUN(s,
-             "SELECT pg_has_role(r.oid, 'USAGE') FROM pg_roles r WHERE rolname = %s AND NOT EXISTS "
-             "(SELECT FROM pg_shdepend WHERE refobjid = r.oid AND deptype = 'o' "
-             "AND classid <> 'pg_default_acl'::regclass)",
-             q->literal))
-        return false;
-    bool owns_nothing = s->rows.len > 0, is_outsider = span_is(buf_all(&s->rows), "f\n");
-    return (!is_outsider || RUN(s, "GRANT %s TO CURRENT_USER", q->identifier)) &&
-           (!owns_nothing || RUN(s, "DROP OWNED BY %s", q->identifier)) &&
-           RUN(s, "DROP ROLE %s", q->identifier);
+    for (int tries = 0; tries < TRIES_MAX; tries++) {
+        if (begin(s) && work(s, q) && (s->job.action == DATABASE_LIST_ACCOUNTS || run(s, "COMMIT")))
+            return true;
+        /* Of two transactions that grant privileges on one table, PostgreSQL aborts the second. */
+        bool conflict =
+            strstr(s->result.why, "tuple concurrently") || strstr(s->result.why, "(SQLSTATE 40");
+        if (pq.PQstatus(s->connection) != CONNECTION_OK || !run(s, "ROLLBACK") || !conflict)
+            break;
+    }
+    return false;
 }
 
 static bool run_action(struct sql_session *s, const struct quoted *q)
 {
     enum database_action action = s->job.action;
+    const struct sql_rewrite rewrites[] = {
+        { "(PASSWORD" SQL_SPACE "(E?'+|[$][$]))" SQL_PASSWORD, q->verifier }, { 0 }
+    };
     if (action == DATABASE_LIST_ACCOUNTS)
         return RUN(s,
                    "SELECT rolname FROM pg_roles WHERE rolcanlogin AND strpos(rolname, %s) = 1 "
                    "AND NOT rolsuper AND strpos(rolname, chr(10)) = 0 ORDER BY 1",
                    q->literal);
-    if (action == DATABASE_DROP) {
-        if (!RUN(s, "SELECT 1 FROM pg_roles WHERE rolname = %s", q->literal))
-            return false;
-        if (!s->rows.len)
-            return true;
-    }
     if (s->job.n_statements)
-        return sql_run_templates(s, q->verifier, run);
+        return sql_run_templates(s, rewrites, run);
     if (action == DATABASE_SET_PASSWORD)
         return RUN(s, "ALTER ROLE %s PASSWORD '%s'", q->identifier, q->verifier);
     if (action == DATABASE_CREATE)
         return RUN(s, "CREATE ROLE %s LOGIN PASSWORD '%s' VALID UNTIL '%s'", q->identifier,
                    q->verifier, q->expiration);
-    if (action == DATABASE_RENEW)
-        return RUN(s, "ALTER ROLE %s VALID UNTIL '%s'", q->identifier, q->expiration);
-    return drop(s, q);
+    return RUN(s, "ALTER ROLE %s VALID UNTIL '%s'", q->identifier, q->expiration);
+}
+
+/* ---- ending an account ---- */
+
+/* The account may have created functions, which must not take the place of the built-in ones. */
+#define ONLY_BUILT_INS "SET LOCAL search_path = pg_catalog, pg_temp; "
+#define SESSIONS "FROM pg_catalog.pg_stat_activity WHERE usesysid = '%s'"
+
+static bool is_true(struct sql_session *s)
+{
+    return span_is(buf_all(&s->rows), "t\n");
+}
+
+/* Gives the manager the account's privileges. One that does not inherit must become the account. */
+static bool act_as_account(struct sql_session *s, const struct quoted *q)
+{
+    const char *inherits = arena_format(&s->arena, "SELECT pg_has_role(%s, 'USAGE')", q->literal);
+    if (!run(s, inherits) ||
+        (!is_true(s) && !RUN(s, "GRANT %s TO CURRENT_USER; %s", q->identifier, inherits)))
+        return false;
+    return is_true(s) || RUN(s, "SET LOCAL ROLE %s", q->identifier);
+}
+
+/* An account may end its own sessions. The rollback undoes the membership, but not the signals. */
+static bool signal_sessions(struct sql_session *s, const struct quoted *q)
+{
+    return run(s, ONLY_BUILT_INS "SELECT pg_has_role('pg_signal_backend', 'USAGE')") &&
+           (is_true(s) || act_as_account(s, q)) &&
+           RUN(s, "SELECT pg_terminate_backend(pid) " SESSIONS "; ROLLBACK; BEGIN", q->oid);
+}
+
+static bool end_sessions(struct sql_session *s, const struct quoted *q)
+{
+    for (int polls = 0; polls < SQL_POLLS_MAX; polls++) {
+        if (!RUN(s, "SELECT pid " SESSIONS, q->oid))
+            return false;
+        if (!s->rows.len)
+            return true;
+        if (!transact(s, q, signal_sessions))
+            return sql_was_refused(s) &&
+                   sql_fail(s, DATABASE_REFUSED,
+                            SQL_SESSIONS_REMAIN "need GRANT pg_signal_backend TO %s: %s",
+                            q->identifier, sql_text(s->job.user), s->result.why);
+        if (!run(s, "SELECT pg_catalog.pg_sleep('" SQL_POLL_SECONDS "')"))
+            return false;
+    }
+    return sql_fail(s, DATABASE_UNREACHABLE, SQL_SESSIONS_REMAIN "have not ended yet",
+                    q->identifier);
+}
+
+static bool forbid_logins(struct sql_session *s, const struct quoted *q)
+{
+    return RUN(s, "ALTER ROLE %s NOLOGIN", q->identifier);
+}
+
+/* Revokes the memberships and privileges that the manager may revoke. Unlike DROP OWNED, this keeps
+ * the account's objects. */
+static bool revoke_grants(struct sql_session *s, const struct quoted *q)
+{
+    return RUN(
+        s,
+        ONLY_BUILT_INS
+        "DO $$DECLARE account regrole := %s::oid; what text; BEGIN FOR what IN "
+        "SELECT roleid::regrole::text FROM pg_auth_members WHERE member = account UNION "
+        "SELECT 'ALL ON ' || kind || ' ' || (pg_identify_object(classid, objid, 0)).identity "
+        "FROM pg_shdepend JOIN (VALUES ('pg_class', 'TABLE'), ('pg_proc', 'ROUTINE'), "
+        "('pg_namespace', 'SCHEMA'), ('pg_type', 'TYPE'), ('pg_database', 'DATABASE')) "
+        "AS kinds (class, kind) ON classid = class::regclass "
+        "WHERE refobjid = account AND deptype = 'a' AND dbid IN "
+        "(0, (SELECT oid FROM pg_database WHERE datname = current_database())) "
+        "LOOP BEGIN EXECUTE format('REVOKE %%s FROM %%s CASCADE', what, account); "
+        "EXCEPTION WHEN insufficient_privilege THEN NULL; END; END LOOP; END$$",
+        q->oid);
+}
+
+/* DROP OWNED removes the remaining references, and is skipped if it would delete objects. They are
+ * not reassigned either, because the account's functions could then run as the manager. */
+static bool drop_role(struct sql_session *s, const struct quoted *q)
+{
+    if (!RUN(s,
+             ONLY_BUILT_INS "SELECT bool_and(deptype <> 'o' OR classid = "
+                            "'pg_default_acl'::regclass) FROM pg_shdepend WHERE refobjid = %s",
+             q->oid))
+        return false;
+    if (is_true(s) && !(act_as_account(s, q) &&
+                        RUN(s, "DROP OWNED BY %s; SET LOCAL role TO DEFAULT", q->identifier)))
+        return false;
+    return RUN(s, "DROP ROLE %s", q->identifier);
+}
+
+/* The role goes last, because its sessions cannot be found without it. */
+static bool drop(struct sql_session *s, const struct quoted *q)
+{
+    /* A session can lock its own role, and so hold up the next statement. */
+    (void)end_sessions(s, q);
+    /* Custom statements may call a function that can do more than the manager. */
+    if (!transact(s, q, forbid_logins))
+        return s->job.n_statements && sql_was_refused(s) && transact(s, q, run_action) &&
+               end_sessions(s, q);
+    bool ended = end_sessions(s, q);
+    struct database_result of_sessions = s->result;
+    if (!ended || !s->job.n_statements)
+        (void)transact(s, q, revoke_grants);
+    s->result = of_sessions;
+    return ended && (transact(s, q, s->job.n_statements ? run_action : drop_role) ||
+                     sql_fail(s, s->result.outcome, SQL_ACCOUNT_REMAINS, s->result.why));
 }
 
 static bool act_postgres(struct sql_session *s)
@@ -200,17 +300,14 @@ static bool act_postgres(struct sql_session *s)
     struct quoted q = { 0 };
     if (!quote(s, &q))
         return false;
-    for (int tries = 0; tries < TRIES_MAX; tries++) {
-        if (begin(s) && run_action(s, &q) &&
-            (s->job.action == DATABASE_LIST_ACCOUNTS || run(s, "COMMIT")))
-            return true;
-        /* Of two transactions that grant privileges on one table, PostgreSQL aborts the second. */
-        bool conflict =
-            strstr(s->result.why, "tuple concurrently") || strstr(s->result.why, "(SQLSTATE 40");
-        if (!conflict || !run(s, "ROLLBACK"))
-            break;
-    }
-    return false;
+    if (s->job.action != DATABASE_DROP && s->job.action != DATABASE_END_SESSIONS)
+        return transact(s, &q, run_action);
+    if (!RUN(s, "SELECT oid FROM pg_catalog.pg_roles WHERE rolname = %s", q.literal))
+        return false;
+    if (!s->rows.len)
+        return true;
+    q.oid = arena_text(&s->arena, span_of(s->rows.data, s->rows.len - 1));
+    return s->job.action == DATABASE_DROP ? drop(s, &q) : end_sessions(s, &q);
 }
 
 const struct sql_driver sql_postgres = { connect_postgres, act_postgres, close_postgres };

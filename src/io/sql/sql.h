@@ -12,8 +12,11 @@ enum database_action {
     DATABASE_SET_PASSWORD, /* of `account` */
     DATABASE_CREATE,       /* by default, an account without privileges */
     DATABASE_RENEW,        /* by default, sets the expiration in PostgreSQL and nothing in MySQL */
-    DATABASE_DROP,         /* succeeds, without running statements, if the account does not exist */
-    DATABASE_LIST_ACCOUNTS /* logins whose names start with `account`, except superusers */
+    /* Blocks the account, ends its sessions and drops it. A part that is refused does not keep the
+     * account usable, but fails the job. Runs no statements if the account does not exist. */
+    DATABASE_DROP,
+    DATABASE_LIST_ACCOUNTS, /* logins whose names start with `account`, except superusers */
+    DATABASE_END_SESSIONS   /* succeeds once `account` has none */
 };
 
 enum {

@@ -32,9 +32,28 @@ static inline const char *sql_text(struct span job_text)
 __attribute__((format(printf, 3, 4))) bool
 sql_fail(struct sql_session *s, enum database_outcome outcome, const char *format, ...);
 
-/* Fills in the job's templates, and passes each to `run`. If `verifier` is not NULL, it stands for
- * the password in a PASSWORD clause. */
-bool sql_run_templates(struct sql_session *s, const char *verifier,
+/* True if the last failure was a refusal, after which the connection still works. */
+static inline bool sql_was_refused(const struct sql_session *s)
+{
+    return s->result.outcome == DATABASE_REFUSED;
+}
+
+/* A session that was told to end is awaited for this many polls. */
+enum { SQL_POLLS_MAX = 100 };
+#define SQL_POLL_SECONDS "0.05"
+#define SQL_SESSIONS_REMAIN "%s is blocked, but its open sessions "
+#define SQL_ACCOUNT_REMAINS "the account is blocked and has no sessions, but still exists: %s"
+
+/* A clause of a template that would put the password into the database's logs. In a match of the
+ * extended regular expression, `text` replaces what follows the first group, unless it is NULL. */
+struct sql_rewrite {
+    const char *pattern, *text;
+};
+#define SQL_PASSWORD "[{][{]password[}][}]"
+#define SQL_SPACE "[[:space:]]*"
+
+/* Fills in the job's templates, and passes each to `run`. A NULL pattern ends `rewrites`. */
+bool sql_run_templates(struct sql_session *s, const struct sql_rewrite *rewrites,
                        bool (*run)(struct sql_session *s, const char *sql));
 enum { SQL_TIME_BYTES = 32 };
 void sql_format_expiration(int64_t ms, char out[SQL_TIME_BYTES]);
@@ -47,3 +66,6 @@ struct mysql_url {
 };
 /* Returns NULL, or what is wrong. */
 const char *sql_parse_mysql_url(struct span url, struct mysql_url *out);
+
+/* Returns what MariaDB's plugin stores for the job's password, or NULL if that is not known. */
+const char *sql_hash_for_mariadb(struct sql_session *s, struct span plugin);

@@ -1,7 +1,8 @@
 /* Fills in Vault's statement templates. A template decides how a value is quoted, so only values
  * that need no escaping in any kind of quotes are accepted. */
+#include <regex.h>
 #include <stdio.h>
-#include <strings.h>
+#include "base/check.h"
 #include "base/time.h"
 #include "io/sql/sql_int.h"
 
@@ -39,19 +40,27 @@ static bool put(struct sql_session *s, struct buf *sql, const char *what, struct
     return true;
 }
 
-static bool ends_in_password_clause(const struct buf *sql)
+static const char *rewrite(struct sql_session *s, const char *at, const struct sql_rewrite *rule)
 {
-    static const char clause[] = "PASSWORD '";
-    size_t n = strlen(clause);
-    return sql->len >= n && strncasecmp((const char *)sql->data + sql->len - n, clause, n) == 0;
+    const char *done = "";
+    regex_t pattern;
+    regmatch_t match[2];
+    int error = regcomp(&pattern, rule->pattern, REG_EXTENDED | REG_ICASE);
+    CHECK(!error);
+    for (; regexec(&pattern, at, 2, match, 0) == 0; at += match[0].rm_eo)
+        done = arena_format(&s->arena, "%s%.*s%s", done, (int)match[1].rm_eo, at, rule->text);
+    regfree(&pattern);
+    return arena_format(&s->arena, "%s%s", done, at);
 }
 
-static bool fill(struct sql_session *s, const char *at, const char *verifier, struct buf *sql)
+static bool fill(struct sql_session *s, const char *at, const struct sql_rewrite *rewrites,
+                 struct buf *sql)
 {
     char expiration[SQL_TIME_BYTES];
     sql_format_expiration(s->job.expiration_ms, expiration);
-    if (strcasestr(at, "USER MAPPING")) /* its password option is the password itself */
-        verifier = NULL;
+    /* The password option of PostgreSQL's user mapping is the password itself. */
+    for (; rewrites->pattern && !strcasestr(at, "USER MAPPING"); rewrites++)
+        at = rewrites->text ? rewrite(s, at, rewrites) : at;
     for (bool good = true; good;) {
         if (!*at)
             return true;
@@ -61,15 +70,13 @@ static bool fill(struct sql_session *s, const char *at, const char *verifier, st
             buf_text(sql, expiration);
         else if (!take(&at, "{{password}}"))
             buf_u8(sql, (uint8_t)*at++);
-        else if (verifier && ends_in_password_clause(sql))
-            buf_text(sql, verifier);
         else
             good = put(s, sql, "password", s->job.password, ALPHANUMERIC PASSWORD_SYMBOLS);
     }
     return false;
 }
 
-bool sql_run_templates(struct sql_session *s, const char *verifier,
+bool sql_run_templates(struct sql_session *s, const struct sql_rewrite *rewrites,
                        bool (*run)(struct sql_session *s, const char *sql))
 {
     /* MySQL cannot roll these statements back, so all are filled in before the first runs. */
@@ -78,7 +85,7 @@ bool sql_run_templates(struct sql_session *s, const char *verifier,
     for (size_t i = 0; good && i < s->job.n_statements; i++) {
         struct buf sql;
         buf_open(&sql, s->arena.alloc);
-        good = fill(s, sql_text(s->job.statements[i]), verifier, &sql);
+        good = fill(s, sql_text(s->job.statements[i]), rewrites, &sql);
         filled[i] = arena_take_text(&s->arena, &sql);
     }
     for (size_t i = 0; good && i < s->job.n_statements; i++)

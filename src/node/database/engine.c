@@ -15,7 +15,7 @@ enum {
     /* A leader that was paused for longer must confirm its leadership again before it acts. */
     BARRIER_FRESH_MS = 2000,
     WRITE_WAIT_MS = 2000, /* before a write that has not been applied is planned again */
-    JOBS_MAX = DATABASE_JOBS_RUNNING_MAX / 2, /* leaves room for the jobs of requests */
+    JOBS_PER_DATABASE = DATABASE_JOBS_EACH_MAX / 2, /* leaves room for the jobs of requests */
 };
 
 /* The leader's state for one rotation. */
@@ -37,7 +37,7 @@ struct task {
 struct rotations {
     struct map by_id;
     VEC(struct task *) tasks;
-    size_t jobs, next;
+    size_t next;
     bool dirty; /* a pass is due */
     uint64_t barrier;
     int64_t barrier_ms;
@@ -60,7 +60,6 @@ static void on_job_done(struct node *n, void *context, const struct database_res
 {
     struct task *t = context;
     struct rotations *all = n->state.rotations;
-    all->jobs--;
     all->dirty = true;
     t->busy = false;
     t->has_result = t->tenure == all->tenure;
@@ -85,8 +84,8 @@ static enum err start_job(struct node *n, struct task *t, const struct database_
 {
     struct database_job job = { .driver = d->driver, .url = d->url, .user = r->accounts[s->slot] };
     enum err e = database_decrypt(n, d->name, r->passwords[s->slot], &job.user_password);
-    if (e == ERR_OK && s->action == ROTATION_SET) {
-        job.action = DATABASE_SET_PASSWORD;
+    if (e == ERR_OK && s->action != ROTATION_LOGIN) {
+        job.action = s->action == ROTATION_SET ? DATABASE_SET_PASSWORD : DATABASE_END_SESSIONS;
         job.account = job.user;
         job.password = job.user_password;
         job.user = d->user;
@@ -94,7 +93,6 @@ static enum err start_job(struct node *n, struct task *t, const struct database_
         e = database_decrypt(n, d->name, d->password, &job.user_password);
     }
     if (e == ERR_OK) {
-        n->state.rotations->jobs++;
         t->busy = true;
         t->slot = s->slot;
         database_job_start(n, &job, on_job_done, t);
@@ -123,7 +121,10 @@ static void take_result(struct node *n, struct task *t, const struct rotation *r
         return;
     n->metrics.rotation_failures++;
     snprintf(t->error, sizeof(t->error), "cannot %s %.*s: %s",
-             sets ? "set the password of" : "log in as", SPAN_ARG(r->accounts[t->slot]), t->why);
+             sets                                     ? "set the password of"
+             : t->memory.job == ROTATION_END_SESSIONS ? "end the sessions of"
+                                                      : "log in as",
+             SPAN_ARG(r->accounts[t->slot]), t->why);
 }
 
 /* ---- writes ---- */
@@ -237,8 +238,9 @@ static void run_task(struct node *n, struct task *t, const struct kv_version *v)
         return;
     struct rotation_step s = choose_step(n, t, &d, &r, v->mod_revision);
     enum err e = ERR_OK;
-    if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN) {
-        if (n->state.rotations->jobs < JOBS_MAX)
+    if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN ||
+        s.action == ROTATION_END_SESSIONS) {
+        if (database_job_count(n, d.url, on_job_done) < JOBS_PER_DATABASE)
             e = start_job(n, t, &d, &r, &s);
     } else if (s.action != ROTATION_NOTHING) {
         t->written_revision = v->mod_revision;
@@ -291,7 +293,7 @@ static void drop_unlisted_tasks(struct node *n)
     all->tasks.n = kept;
 }
 
-/* Each pass starts at another record, so that an unreachable database cannot take all jobs. */
+/* Each pass starts at another record, so that the rotations of a database take turns. */
 static void run_pass(struct node *n)
 {
     struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));

@@ -4,7 +4,11 @@
 #include "node/host/host.h"
 
 enum {
-    DATABASE_JOBS_RUNNING_MAX = 8,   /* further jobs wait */
+    /* Further jobs wait. Once DATABASE_JOBS_SHARED_MAX jobs run, only a database that has none gets
+     * one. So databases that hang delay no other, unless there are about a hundred of them. */
+    DATABASE_JOBS_RUNNING_MAX = 128,
+    DATABASE_JOBS_SHARED_MAX = 24,
+    DATABASE_JOBS_EACH_MAX = 6,
     DATABASE_JOB_TIMEOUT_MS = 15000, /* from database_job_start, including that wait */
     /* The database enforces the timeout too. So a job whose outcome is unknown, or whose server has
      * died, cannot take effect later than this after its start. */
@@ -18,7 +22,8 @@ typedef void database_job_done(struct node *n, void *context, const struct datab
  * this function. It is not called if the server shuts down first. */
 void database_job_start(struct node *n, const struct database_job *job, database_job_done *done,
                         void *context);
-/* Counts the jobs that are waiting or running. */
-size_t database_job_count(const struct node *n);
+/* Counts the waiting and running jobs for this URL that will call `done`. A caller limits its jobs
+ * by this count, and never by a total, which one database could use up. */
+size_t database_job_count(const struct node *n, struct span url, database_job_done *done);
 
 extern const struct subsystem database_jobs_subsystem;

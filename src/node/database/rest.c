@@ -417,6 +417,36 @@ static const char *why_not_stop(const struct database_call *c, const struct rota
     return NULL;
 }
 
+/* After a scheduled retirement, the old account's sessions are still there to be ended. */
+static enum err confirm(struct database_call *c, struct rotation r)
+{
+    struct txn t = { .arena = &c->node->turn };
+    if (!rotation_has_two_accounts(&r) || r.phase == ROTATION_PREPARING)
+        return commit(c, &t, "no old password waits to be retired");
+    c->awaited_count = r.count;
+    r.phase = r.phase == ROTATION_IDLE ? ROTATION_RETIRING : r.phase;
+    r.confirmed = true;
+    r.error = SPAN_NONE;
+    rotation_txn_put(c->node, &t, &r);
+    return commit(c, &t, NULL);
+}
+
+static bool is_retired(const struct database_call *c, const struct rotation *r)
+{
+    return r->count > c->awaited_count || r->phase == ROTATION_IDLE ||
+           r->phase == ROTATION_PREPARING;
+}
+
+static enum err await_retirement(struct database_call *c, const struct rotation *r)
+{
+    if (!r->error.len && await_engine(c))
+        return ERR_OK;
+    return FAIL(c, ERR_DATABASE_FAILED,
+                "account %.*s may still be in use, and the server keeps trying: %s",
+                SPAN_ARG(r->accounts[!r->active]),
+                r->error.len ? arena_text(c->arena, r->error) : "see confman rotation get");
+}
+
 static enum err run_rotation(struct database_call *c)
 {
     struct node *n = c->node;
@@ -428,6 +458,8 @@ static enum err run_rotation(struct database_call *c)
         return put_rotation(c, exists ? &r : NULL);
     if (!exists)
         return FAIL(c, ERR_NOT_FOUND, "this secret is not rotated");
+    if (verb == DATABASE_ASK_CONFIRM && c->written && !is_retired(c, &r))
+        return await_retirement(c, &r);
     if (verb == DATABASE_ASK_GET || c->written) {
         if (r.count < c->awaited_count && !r.error.len && r.phase != ROTATION_WAITING &&
             await_engine(c))
@@ -444,10 +476,7 @@ static enum err run_rotation(struct database_call *c)
         rotation_plan_delete(n, &t, &r);
         return commit(c, &t, why_not_stop(c, &r));
     }
-    r.confirmed = true;
-    rotation_txn_put(n, &t, &r);
-    return commit(c, &t,
-                  r.phase == ROTATION_WAITING ? NULL : "no old password waits to be retired");
+    return confirm(c, r);
 }
 
 /* ---- the pipeline ---- */

@@ -14,11 +14,12 @@
  * "token" (its store key) or "credential" (an encoded struct bearer_origin). An ended lease that
  * could not be dropped has "failures", "error" and "retry_ms". */
 #pragma once
+#include "core/database/database.h"
 #include "node/vault/vault_int.h"
 
-#define LEASES "confman/database/lease/"
+#define LEASES DATABASE_LEASES
 #define LEASES_LIVE LEASES "live/"
-#define LEASES_ENDED LEASES "ended/"
+#define LEASES_ENDED DATABASE_LEASES_ENDED
 
 /* Returns the parsed record, which the caller owns, or NULL. v may be NULL. */
 json_t *vault_lease_parse(const struct kv_version *v);

@@ -49,7 +49,7 @@ static void on_job_done(struct node *n, void *context, const struct database_res
 bool vault_sql_run(struct vault_work *w, struct vault_sql *sql, const struct database_record *d,
                    struct database_job job, json_t *statements)
 {
-    if (database_job_count(w->node) >= VAULT_JOBS_MAX) {
+    if (database_job_count(w->node, d->url, on_job_done) >= VAULT_JOBS_MAX) {
         w->node->metrics.vault_jobs_full++;
         return vault_check_err(w, ERR_OVERLOADED);
     }

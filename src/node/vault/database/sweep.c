@@ -5,8 +5,8 @@
 #include "node/vault/database/database.h"
 
 enum {
-    SCAN_LEASES = 1000,     /* per second, of live and of ended leases */
-    DROPS_MAX = 4,          /* concurrent jobs */
+    SCAN_LEASES = 1000, /* per second, of live and of ended leases */
+    DROPS_MAX = 2 * DATABASE_JOBS_RUNNING_MAX,
     DROPS_PER_DATABASE = 2, /* so that a database that hangs does not hold up the others */
     RETRY_FIRST_MS = 1000,
     RETRY_MAX_MS = 300000,
