@@ -78,7 +78,7 @@ class PostgresTest(jobs.DriverCase):
         self.expect("ok", CREATE, "owner", "secret", self.CREATION)
         self.database.sql("CREATE TABLE kept (); ALTER TABLE kept OWNER TO owner")
         with self.database.session("owner", "secret") as session:
-            self.assertIn("owner of table kept", self.expect("refused", DROP, "owner"))
+            self.assertIn("owner of table public.kept", self.expect("refused", DROP, "owner"))
             self.assertFalse(session.runs("SELECT 1"))
         self.assertEqual(self.database.sql("SELECT has_table_privilege('owner', 'orders', "
                                            "'SELECT')"), [(False,)])
@@ -103,7 +103,7 @@ class PostgresTest(jobs.DriverCase):
             self.assertTrue(session.runs("ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO PUBLIC"))
             self.expect("ok", DROP, "heir", login=login)
             self.assertFalse(session.runs("SELECT 1"))
-        self.assertEqual(self.database.sql("SELECT FROM pg_roles WHERE rolname = 'heir'"), [])
+        self.assertEqual(self.database.sql("SELECT 1 FROM pg_roles WHERE rolname = 'heir'"), [])
 
     def test_a_manager_that_may_not_end_sessions_blocks_the_account_and_names_the_grant(self):
         """The account is a member of the manager, so the manager cannot become a member of it."""

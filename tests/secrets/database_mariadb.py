@@ -64,6 +64,7 @@ class MariaDBTest(jobs.DriverCase):
             self.assertFalse(session.runs("SELECT 1"))
 
     def test_an_account_keeps_its_plugin_and_no_log_has_its_password(self):
+        self.database.sql(f"GRANT UPDATE ON mysql.* TO {ADMIN}")  # for SET PASSWORD
         for name, plugin, clause in (
                 ("by", "mysql_native_password", "BY\n'{{password}}'"),
                 ("via", "mysql_native_password",
