@@ -210,7 +210,7 @@ stage_conformance() {
         vault/vault_database_clients services/agent_consul \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         cluster/release_differ vault/import_differential secrets/database_mariadb \
-        secrets/database_revocation storage/backup_s3_servers; do
+        secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step systemd_units $serial tests/cluster/systemd_units.py

@@ -114,6 +114,12 @@ class Postgres(sink_targets.Postgres):
 class Postgres17(Postgres):
     programs = SERVERS + "/postgresql17/bin/"
 
+    def add_account(self, name, password):
+        """Since PostgreSQL 16, CREATEROLE does not cover the roles that others have created."""
+        super().add_account(name, password)
+        self.sql('GRANT "%s" TO %s WITH ADMIN TRUE, INHERIT FALSE, SET FALSE'
+                 % (name.replace('"', '""'), ADMIN))
+
 
 class MariaDB(sink_targets.Server):
     """Only `make conformance` installs it. sql() runs as root, and returns rows of texts."""

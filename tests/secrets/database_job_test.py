@@ -11,7 +11,7 @@ import pytest
 
 from lib import database_jobs as jobs
 from lib.database_jobs import CREATE, DROP, RENEW, SET_PASSWORD
-from lib.databases import ADMIN, Postgres
+from lib.databases import ADMIN, Postgres, Postgres17
 from lib.node import confman_bin, confman_only
 from lib.seal import sealed_node
 
@@ -21,12 +21,13 @@ pytestmark = pytest.mark.check
 @confman_only
 class PostgresTest(jobs.DriverCase):
     __test__ = True
+    KIND = Postgres
     CREATION = ("CREATE ROLE \"{{name}}\" LOGIN PASSWORD '{{password}}' "
                 "VALID UNTIL '{{expiration}}'; GRANT SELECT ON orders TO \"{{username}}\";")
 
     @classmethod
     def setUpClass(cls):
-        cls.database = cls.enterClassContext(Postgres("-c", "log_statement=all"))
+        cls.database = cls.enterClassContext(cls.KIND("-c", "log_statement=all"))
         cls.database.sql(f"CREATE TABLE orders (); ALTER TABLE orders OWNER TO {ADMIN}")
 
     def test_forms_of_the_url(self):
@@ -126,6 +127,15 @@ class PostgresTest(jobs.DriverCase):
         self.assertIn("timeout", self.expect("unreachable", SET_PASSWORD, "locked", "other"))
         holder.commit()
         self.assertTrue(self.database.logs_in("locked", "secret"))
+
+
+class Postgres17Test(PostgresTest):
+    """Only `make conformance` installs it."""
+    __test__ = os.path.exists(Postgres17.programs)
+    KIND = Postgres17
+
+    def test_a_manager_that_may_not_end_sessions_blocks_the_account_and_names_the_grant(self):
+        self.skipTest("since PostgreSQL 16, a manager may always join the account's role")
 
 
 @pytest.fixture(name="silent")

@@ -306,7 +306,7 @@ static bool drop(struct sql_session *s, struct accounts a)
     if (!a.rows.len)
         return end_sessions(s, a.name);
     const char *list = list_accounts(s, a, "");
-    bool locked = RUN(s, "ALTER USER IF EXISTS %s ACCOUNT LOCK", list);
+    bool locked = RUN(s, "ALTER USER %s ACCOUNT LOCK", list);
     bool dropped =
         s->job.n_statements ? run_templates(s, NULL) : RUN(s, "DROP USER IF EXISTS %s", list);
     struct database_result of_drop = s->result;
