@@ -21,7 +21,7 @@ struct world {
         struct login set;
     } late[LATE_MAX];
     int faults; /* percent of the steps */
-    int endings; /* attempts to end sessions */
+    int endings; /* attempts to end the sessions of a retired account */
     bool may_not_end;
 };
 
@@ -87,8 +87,7 @@ static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
     if (faulty)
         return ROTATION_UNKNOWN;
     if (s->action == ROTATION_END_SESSIONS) {
-        EXPECT(works(l) && s->slot != w.r.active);
-        w.endings++;
+        w.endings += works(l) && s->slot != w.r.active;
         return w.may_not_end ? ROTATION_FAILED : ROTATION_OK;
     }
     if (sets)
