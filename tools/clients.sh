@@ -67,6 +67,13 @@ if [ ! -d "$to/mariadb" ]; then
     (cd "$to" && apt-get download mariadb-server && dpkg -x mariadb-server_*.deb mariadb &&
         rm mariadb-server_*.deb) >"$to/log" 2>&1 || echo "clients: no plugins for MariaDB"
 fi
+if [ ! -e "$to/libcurl/lib/libcurl.so.4" ]; then
+    echo "clients: installing the libcurl of Debian 13"
+    if ! command -v micromamba >/dev/null ||
+        ! micromamba create -y -q -p "$to/libcurl" -c conda-forge libcurl=8.14 >"$to/log" 2>&1; then
+        echo "clients: no libcurl 8.14"
+    fi
+fi
 if [ ! -d "$to/moto/moto" ]; then
     echo "clients: installing moto"
     if ! command -v pip >/dev/null ||

@@ -260,7 +260,7 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook: docs/runbooks/alerts.md#confmansyncdown
-          summary: "a sync is failing or stopped, so lookups may return pods that are gone"
+          summary: "a sync is failing or stopped, so lookups may return instances that are gone"
       - alert: ConfmanRotationWaiting
         expr: max by (job, rotation, client, reason) (confman_rotation_waiting{job="confman"}) > 0
         for: 15m

@@ -1,4 +1,6 @@
 """confman sync consul, with a second confman in place of Consul. consul_move.py uses a real one."""
+import pytest
+
 from lib.agent import Agent
 from lib.consul import consul_node
 from lib.consul_sync import Sync
@@ -75,7 +77,33 @@ class SyncTest(DiscoveryTest):
         self.other.rest.post("/v3/auth/enable", {})
         sync.wait_for_log("the token needs write on all services")
         self.assertEqual(self.finds(self.must, query="?passing"), ["n1-via-consul"])
-        self.assertNotIn("removed", sync.log())
+        self.assertNotIn(": removed", sync.log())
+
+    def test_instances_that_share_a_node_address_are_all_copied(self) -> None:
+        self.register(self.consul, "a1", Address="192.0.2.7")
+        self.register(self.consul, "b1", Address="192.0.2.8")
+        self.register(self.consul, "c1", "critical", Address="192.0.2.8")
+        self.register(self.must, "d1", Address="192.0.2.9")
+        self.start()
+        self.assertEqual(self.finds(self.must),
+                         ["a1-via-consul", "b1-via-consul", "c1-via-consul", "d1"])
+        self.assertEqual(self.finds(self.consul), ["a1", "b1", "c1", "d1-via-confman"])
+
+    @pytest.mark.check
+    def test_the_sync_reports_its_health(self) -> None:
+        def health() -> str:
+            return str(self.must("GET", "health/checks/confman-sync"))
+        sync = self.start()
+        self.assertIn("passing", health())
+        self.other.stop()
+        wait_until(lambda: "cannot read Consul" in health(), SECONDS, "the sync warns")
+        wait_until(lambda: self.node.rest.metric("confman_syncs_down"), SECONDS, "it is counted")
+        self.other.start()
+        wait_until(lambda: "passing" in health(), SECONDS, "the sync recovers")
+        self.assertEqual(self.finds(self.consul, "confman-sync"), [])
+        sync.stop()
+        self.assertEqual(sync.remove().returncode, 0)
+        self.assertEqual(self.finds(self.must, "confman-sync"), [])
 
     def test_a_cluster_is_not_copied_to_itself(self):
         sync = Sync(self.other, self.url)
@@ -94,7 +122,7 @@ class SyncTest(DiscoveryTest):
         # As long as Consul's agent is alive, its instance stays.
         self.register(self.consul, "n3", name="earlier")
         self.wait_for(self.must, ["n3-via-consul"], "earlier")
-        self.assertNotIn("removed", sync.log())
+        self.assertNotIn(": removed", sync.log())
         self.register(self.consul, "n1", agent="critical")
         sync.wait_for_log("Consul: web on n1: removed")
         # The service has not reported to its new agent yet. It is still found after later changes.

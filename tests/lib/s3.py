@@ -44,6 +44,7 @@ class S3:
 
     def __init__(self, host="127.0.0.1"):
         self.objects, self.uploads, self.refuses = {}, {}, lambda method, query: None
+        self.held = set()   # keys that cannot be deleted
         s3 = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -55,6 +56,10 @@ class S3:
                 answer = answer.encode() if isinstance(answer, str) else answer
                 self.send_response(status)
                 self.send_header("ETag", etag(body))
+                if status == 301:
+                    self.send_header("x-amz-bucket-region", REGION)
+                if status == 429:
+                    self.send_header("Retry-After", "50")
                 self.send_header("Content-Length", str(len(answer)))
                 self.end_headers()
                 self.wfile.write(answer)
@@ -97,6 +102,8 @@ class S3:
         url = urllib.parse.urlsplit(target)
         query = dict(urllib.parse.parse_qsl(url.query, keep_blank_values=True))
         bucket, _, key = urllib.parse.unquote(url.path)[1:].partition("/")
+        if "/%s/s3/" % REGION not in headers["authorization"]:
+            return error(301, "PermanentRedirect")
         if not self.is_signed(method, url.path, query, headers):
             return error(403, "SignatureDoesNotMatch")
         if headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest() or (
@@ -106,6 +113,8 @@ class S3:
             return error(404, "NoSuchBucket")
         if refusal := self.refuses(method, query):
             return refusal
+        if "object-lock" in query:
+            return error(404, "ObjectLockConfigurationNotFoundError")
         if not key:
             return self.list(query)
         if query:
@@ -130,6 +139,8 @@ class S3:
         if method == "PUT":
             self.objects[key] = body
             return 200, ""
+        if method == "DELETE" and key in self.held:
+            return error(403, "RetentionPolicyNotMet")
         if method == "DELETE":
             self.objects.pop(key, None)
             return 204, ""
@@ -147,7 +158,9 @@ class S3:
         if method == "PUT":
             self.uploads[query["uploadId"]][query["partNumber"]] = body
             return 200, ""
-        parts = self.uploads.pop(query["uploadId"])
+        parts = self.uploads.pop(query["uploadId"], None)
+        if parts is None:
+            return error(404, "NoSuchUpload")
         if method == "DELETE":
             return 204, ""
         assert [(part[0].text, part[1].text) for part in ElementTree.fromstring(body)] == [

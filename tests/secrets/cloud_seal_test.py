@@ -87,7 +87,8 @@ class AwsTest(CloudCase):
         for cause, variables in (
                 ("no AWS credentials, and the EC2 instance has no IAM role", {}),
                 ("AWS_EC2_METADATA_DISABLED", dict(AWS_EC2_METADATA_DISABLED="True")),
-                ("set AWS_SECRET_ACCESS_KEY", dict(AWS_ACCESS_KEY_ID=KEY_ID)),
+                ("must both be set", dict(AWS_ACCESS_KEY_ID=KEY_ID)),
+                ("AWS_PROFILE is not supported", dict(AWS_PROFILE="prod")),
                 ("InvalidSignatureException: Signed with ***",
                  dict(AWS_KEYS, AWS_SECRET_ACCESS_KEY=SECRET)),
                 ("control character", dict(AWS_KEYS, AWS_SESSION_TOKEN=SECRET + "\nsecond")),
@@ -106,6 +107,13 @@ class AwsTest(CloudCase):
         cli(self.node, "seal", "rewrap")
         del self.cloud.keys[ARN]
         self.opens_with("instance", *second, AWS_DEFAULT_REGION="eu-west-1")
+
+    def test_throttling_is_outlasted(self) -> None:
+        backup, kms = save(self.node, "backup.snap"), self.cloud.kms
+        refusals = [(400, {"__type": "ThrottlingException"})]
+        self.cloud.kms = lambda *request: refusals.pop() if refusals else kms(*request)
+        done = attempt("snapshot", "verify", backup, *self.KEY)
+        self.assertEqual((done.returncode, refusals), (0, []), done)
 
     def test_recovery_key(self):
         def verify(status, *options):
@@ -171,6 +179,11 @@ class AzureTest(CloudCase):
         for cause, variables in (
                 ("Key Vault returned HTTP status 403: Forbidden: *** may not", {}),
                 ("no Azure credentials, and the managed identity", dict(AZURE_CLIENT_ID="other")),
+                ("Azure Arc are not supported",
+                 dict.fromkeys(("IDENTITY_ENDPOINT", "IMDS_ENDPOINT"), self.cloud.url)),
+                ("Service Fabric are not supported",
+                 dict(IDENTITY_ENDPOINT=self.cloud.url, IDENTITY_HEADER=IDENTITY,
+                      IDENTITY_SERVER_THUMBPRINT="00")),
                 ("set AZURE_TENANT_ID", dict(AZURE_CLIENT_SECRET=CLIENT_SECRET)),
                 ("invalid_client", dict(AZURE_APP, AZURE_CLIENT_SECRET=SECRET + "&old"))):
             self.restart(*self.key, waits_for=cause, **variables)

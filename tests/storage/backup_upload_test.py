@@ -14,6 +14,7 @@ import pytest
 from lib.backups import SECONDS, ask, attempt, confman, raw_get, raw_put
 from lib.cloud_kms import ARN, SECRET, Aws
 from lib.cluster import Cluster
+from lib.flaky_proxy import FlakyProxy
 from lib.node import Node, confman_only, free_port, wait_until
 from lib.s3 import S3, error
 from lib.seal import make_key, seal_args, write_private
@@ -96,8 +97,8 @@ class UploadTest(UploadCase):
             raw_put(node, "plain", b"readable-value")
             ask(node, "secret", "put", "db", "password=hunter2")
             await_fresh_upload(node)
-            self.s3.refuses = lambda method, query: method == "PUT" and error(503, "SlowDown")
-            await_failure(node, "S3 returned HTTP status 503: SlowDown")
+            self.s3.refuses = lambda method, query: method == "PUT" and error(403, "AccessDenied")
+            await_failure(node, "S3 returned HTTP status 403: AccessDenied")
             self.assertEqual(findings(node)["The backup is overdue"], "warning")
             self.assertNotIn(SECRET, node.log_tail())
         ours = sorted(set(self.s3.objects) - set(others))
@@ -131,7 +132,7 @@ class UploadTest(UploadCase):
         self.fails(DAMAGED, "is not a backup", "snapshot", "status", listed[0]["url"],
                    "--backup-unencrypted")
         self.fails(DAMAGED, "NoSuchBucket", "snapshot", "list", "s3://none")
-        self.fails(DAMAGED, "SignatureDoesNotMatch", "snapshot", "list", URL + "?region=us-east-2")
+        self.assertIn(ours[-1], confman("snapshot", "list", URL + "?region=us-east-2"))
 
     def test_settings_that_cannot_work_are_refused(self):
         server = ["server", "--data-dir", str(self.top / "data"), "--listen",
@@ -274,6 +275,69 @@ class SlowUploadTest(UploadCase):
             self.s3.refuses = lambda method, query: None
             await_recovery(node)
         self.assertEqual(raw_get(self.restored(URL, "--seal-key", self.key), "8"), value)
+
+    def test_temporary_refusals_are_repeated(self) -> None:
+        with Node(args=self.args) as node:
+            wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
+            faults = [error(400, "RequestTimeout"), error(503, "SlowDown")]
+            self.s3.refuses = lambda method, query: faults and faults.pop()
+            confman("snapshot", "verify", URL, "--seal-key", self.key)
+            faults += [error(500, "InternalError")] * 6
+            self.fails(DAMAGED, "HTTP status 500: InternalError", "snapshot", "list", URL)
+            faults += [error(403, "AccessDenied")]
+            self.fails(DAMAGED, "AccessDenied", "snapshot", "list", URL)
+            self.assertEqual(len(faults), 1)
+
+    def test_a_pause_does_not_hold_up_the_server(self) -> None:
+        asked: list[str] = []
+
+        def throttle(method: str, query: object) -> object:
+            asked.append(method)
+            return method == "PUT" and error(429, "SlowDown")
+        self.s3.refuses = throttle
+        with Node(args=self.args) as node:
+            wait_until(lambda: "PUT" in asked, SECONDS, "an upload")
+            raw_put(node, "key", b"value")
+            self.assertEqual((node.stop(), asked.count("PUT")), (0, 1))
+
+    def test_an_upload_whose_last_response_is_lost(self) -> None:
+        faults = ["cut response"]
+        proxy = self.enterContext(FlakyProxy(self.s3.server.server_port, lambda method, path: (
+            faults.pop() if faults and method == "POST" and "uploadId" in path else None)))
+        self.s3.url = proxy.url
+        with Node(args=self.args[:2]) as node:
+            for key in range(9):
+                raw_put(node, str(key), os.urandom(1 << 20))
+            node.stop()
+            node.args += ["--backup-url", URL + "?region=us-east-2&endpoint=" + proxy.url]
+            node.start()
+            wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
+            self.assertEqual((faults, node.rest.metric("confman_backups_failed_total")), ([], 0))
+
+    def test_a_held_backup_keeps_no_other(self) -> None:
+        with Node(args=self.args + ["--backup-keep", "1", "--backup-interval-s", "1h"]) as node:
+            first = wait_until(lambda: list(self.s3.objects), SECONDS, "an upload")[0]
+            held, old = dated(first, -9000), dated(first, -8000)
+            self.s3.objects.update({held: b"old", old: b"old"})
+            self.s3.held.add(held)
+            ask(node, "snapshot", "upload")
+            self.assertIn("RetentionPolicyNotMet", node.log_tail())
+        self.assertEqual(set(self.s3.objects) & {first, held, old}, {first, held})
+
+    def test_backups_have_credentials_of_their_own(self) -> None:
+        aws = self.enterContext(Aws())
+        own = {"CONFMAN_BACKUP_" + name: os.environ["AWS_" + name]
+               for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN")}
+        url = "%s?region=eu-west-1&endpoint=%s" % (URL, self.s3.url)
+        with mock.patch.dict(os.environ, own, AWS_SECRET_ACCESS_KEY="of the seal"):
+            confman("snapshot", "list", url)
+        with mock.patch.dict(os.environ, CONFMAN_BACKUP_SECRET_ACCESS_KEY="alone"):
+            self.fails(DAMAGED, "must both be set", "snapshot", "list", url)
+        self.enterContext(mock.patch.dict(os.environ, aws.environment(**own), clear=True))
+        with Node(args=["--seal-aws-kms-key", ARN, "--backup-url", url]) as node:
+            wait_until(lambda: node.rest.metric(UPLOADS), SECONDS, "an upload")
+            self.assertNotIn("CONFMAN_BACKUP", node.log_tail())
+        self.assertEqual(set(aws.seen), {"instance"})
 
     def test_a_new_leader_uploads_what_is_missing_and_no_more(self):
         self.s3.refuses = lambda method, query: method == "PUT" and error(403, "AccessDenied")

@@ -12,7 +12,7 @@
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
 
-enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20, RETRY_AFTER_MAX_S = 600 };
+enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20 };
 
 /* Adds the id, timestamp and signature headers. The id is a hash of the body, so a retry has the
  * same id. */
@@ -104,15 +104,13 @@ static bool set_status_error(struct sink_target *t, const struct fetch *f)
         return sink_fail_with_feed_position_mismatch(t);
     if (f->status == 413)
         return shrink_batches(t);
-    bool refused = f->status < 500 && f->status != 408 && f->status != 429;
-    int64_t pause_s = f->retry_after_s < RETRY_AFTER_MAX_S ? f->retry_after_s : RETRY_AFTER_MAX_S;
-    if (f->status == 429 && pause_s < 1)
-        pause_s = 1;
-    if (refused || pause_s < 1)
-        return sink_set_error(&t->error, refused, "the receiver answered HTTP %d", f->status);
-    t->retry_after_ms = pause_s * 1000;
+    struct fetch_retry retry = fetch_retry_policy(f, 0);
+    if (!retry.asked_ms)
+        return sink_set_error(&t->error, !retry.temporary, "the receiver answered HTTP %d",
+                              f->status);
+    t->retry_after_ms = retry.asked_ms;
     return sink_set_error(&t->error, false, "the receiver answered HTTP %d; waiting for %lld s",
-                          f->status, (long long)pause_s);
+                          f->status, (long long)retry.asked_ms / 1000);
 }
 
 static bool post(struct sink_target *t, const char *body, struct span *answer)

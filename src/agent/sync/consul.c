@@ -8,7 +8,7 @@
  * confman, copies replace the originals that its stopped agent has left behind in Consul. These are
  * removed only after Consul has declared that agent dead, because both agents may be running.
  *
- * sync_set is not used, because its instances have neither health nor nodes. */
+ * sync.h only reports this process's health, because its instances have no health or nodes. */
 #include <stdio.h>
 #include <unistd.h>
 #include "agent/sync/consul_side.h"
@@ -49,6 +49,8 @@ struct bridge {
     struct arena scratch;
     json_t *handovers; /* by identity_of; see track_handover */
     json_t *refused;   /* by side and place, when a refused write is tried again */
+    struct sync *health;
+    const char *problem; /* why this round has left a copy out of date, or NULL */
     bool is_away, is_equal;
 };
 
@@ -59,10 +61,17 @@ static const char *text_of(const json_t *entry, const char *part, const char *fi
     return jsonr_get_string(json_object_get(entry, part), field);
 }
 
+static const char *address_of(const json_t *entry)
+{
+    const char *address = text_of(entry, "Service", "Address");
+    return address[0] ? address : text_of(entry, "Node", "Address");
+}
+
 /* Leaves out the node's name, because confman can have another name for the same host. */
 static const char *identity_of(struct bridge *b, const json_t *entry)
 {
-    return arena_format(&b->scratch, "%s %lld %s/%s", text_of(entry, "Node", "Address"),
+    return arena_format(&b->scratch, "%s %s %lld %s/%s", text_of(entry, "Node", "Address"),
+                        address_of(entry),
                         jsonr_get_integer(json_object_get(entry, "Service"), "Port"),
                         text_of(entry, "Service", "Service"), text_of(entry, "Service", "ID"));
 }
@@ -96,6 +105,16 @@ static enum catalog_status status_of(const json_t *entry)
     return worst;
 }
 
+/* If several nodes have the same instance, each of them is copied, because their health and tags
+ * may differ. */
+static void add_original(struct bridge *b, struct plan *p, json_t *entry)
+{
+    const char *identity = identity_of(b, entry);
+    if (json_object_get(p->originals, identity))
+        identity = arena_format(&b->scratch, "%s on %s", identity, text_of(entry, "Node", "Node"));
+    json_object_set(p->originals, identity, entry);
+}
+
 static void sort_entry(struct bridge *b, struct plan *p, json_t *entry)
 {
     if (json_object_get(json_object_get(json_object_get(entry, "Node"), "Meta"), CONSUL_COPY_META))
@@ -103,7 +122,7 @@ static void sort_entry(struct bridge *b, struct plan *p, json_t *entry)
     else if (find_check(entry, "Name", CONSUL_IMPORTED_CHECK))
         json_object_set(p->imported, identity_of(b, entry), entry);
     else if (!text_of(entry, "Service", "Kind")[0])
-        json_object_set(p->originals, identity_of(b, entry), entry);
+        add_original(b, p, entry);
 }
 
 static void open_plans(struct bridge *b)
@@ -116,8 +135,9 @@ static void open_plans(struct bridge *b)
         json_object_foreach(b->sides[side].services, name, service)
         {
             json_t *entries = json_object_get(service, "entries");
-            for (size_t i = 0; strcmp(name, CATALOG_MEMBERS) != 0 && i < json_array_size(entries);
-                 i++)
+            bool is_own =
+                strcmp(name, CATALOG_MEMBERS) == 0 || strcmp(name, CATALOG_SYNC_SERVICE) == 0;
+            for (size_t i = 0; !is_own && i < json_array_size(entries); i++)
                 sort_entry(b, &b->plans[side], json_array_get(entries, i));
         }
     }
@@ -155,13 +175,12 @@ static json_t *encode_copy(struct bridge *b, const json_t *entry, const char *su
 {
     const json_t *node = json_object_get(entry, "Node"), *from = json_object_get(entry, "Service");
     const char *id = jsonr_get_string(from, "ID"), *host = jsonr_get_string(node, "Address");
-    const char *address = jsonr_get_string(from, "Address");
     json_t *meta = copy_meta(node);
     struct buf text;
     json_object_set_new(meta, CONSUL_COPY_META, json_string("true"));
     json_t *service =
         json_pack("{s:s,s:s,s:s,s:I,s:o,s:O*,s:O*,s:O*}", "ID", id, "Service",
-                  jsonr_get_string(from, "Service"), "Address", address[0] ? address : host, "Port",
+                  jsonr_get_string(from, "Service"), "Address", address_of(entry), "Port",
                   (json_int_t)jsonr_get_integer(from, "Port"), "Meta", copy_meta(from), "Tags",
                   json_object_get(from, "Tags"), "Weights", json_object_get(from, "Weights"),
                   "TaggedAddresses", json_object_get(from, "TaggedAddresses"));
@@ -262,8 +281,10 @@ static bool send_write(struct bridge *b, struct side *s, const char *place, cons
 {
     const char *key = arena_format(&b->scratch, "%s: %s", s->name, place);
     int64_t retry_ms = jsonr_get_integer(b->refused, key);
+    const char *problem = arena_format(&b->scratch, "cannot write to %s", key);
     b->is_equal = false;
     if (b->is_away || retry_ms > loop_lasting_ms()) {
+        b->problem = problem;
         json_decref(body);
         return false;
     }
@@ -272,6 +293,7 @@ static bool send_write(struct bridge *b, struct side *s, const char *place, cons
         side_ask(s, registers ? "/v1/catalog/register" : "/v1/catalog/deregister", body, NULL);
     side_forget(s, service);
     b->is_away = !status;
+    b->problem = status == 200 ? b->problem : problem;
     if (status == 200) {
         json_object_del(b->refused, key);
         printf("%s: %s\n", terminal_escape_single_line(key), action);
@@ -355,11 +377,26 @@ static struct side *read_sides(struct bridge *b, bool *changed)
     return &b->sides[CONSUL];
 }
 
+/* Returns false if the cluster no longer accepts the credential. */
+static bool report_health(struct bridge *b, const struct side *away)
+{
+    if (away)
+        sync_warn(b->health,
+                  arena_format(&b->scratch, "cannot read %s: %s", away->name, away->why));
+    else if (b->problem)
+        sync_warn(b->health, b->problem);
+    else
+        sync_confirm(b->health);
+    b->problem = NULL;
+    return sync_step(b->health) != SYNC_DENIED;
+}
+
 static int follow(struct bridge *b)
 {
     const struct side *reported = NULL;
     bool announced = false;
     process_catch_stop();
+    sync_set(b->health, json_array());
     while (!process_stop_was_requested()) {
         int64_t began_ms = loop_lasting_ms();
         bool changed = !b->is_equal;
@@ -380,6 +417,8 @@ static int follow(struct bridge *b)
             write_side(b, CONSUL);
             close_plans(b);
         }
+        if (!report_health(b, away))
+            return EXIT_REFUSED;
         if (b->is_equal)
             json_object_clear(b->refused);
         if (b->is_equal && !announced)
@@ -442,6 +481,8 @@ static int end_move(struct bridge *b, bool force)
     int status = force ? EXIT_DONE : check_move_is_over(b);
     if (status == EXIT_DONE)
         status = remove_copies(&b->sides[CONFMAN]);
+    if (status == EXIT_DONE)
+        status = sync_clear(b->health);
     return status == EXIT_DONE ? remove_copies(&b->sides[CONSUL]) : status;
 }
 
@@ -474,6 +515,7 @@ int sync_run_consul(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     arena_open(&b.scratch, &cli_heap);
+    b.health = sync_open(o, "consul-migration", NULL);
     b.handovers = json_object();
     b.refused = json_object();
     for (struct side *s = b.sides; s < b.sides + SIDES; s++) {
@@ -483,6 +525,7 @@ int sync_run_consul(const struct options *o, struct arena *arena)
     status = removes ? end_move(&b, force) : follow(&b);
     for (struct side *s = b.sides; s < b.sides + SIDES; s++)
         side_close(s);
+    sync_close(b.health);
     json_decref(b.handovers);
     json_decref(b.refused);
     arena_close(&b.scratch);

@@ -14,11 +14,11 @@
 #include <stdio.h>
 #include "agent/sync/kube_api.h"
 #include "agent/sync/sync.h"
-#include "base/backoff.h"
 #include "base/format.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "io/fetch/fetch.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 
@@ -31,9 +31,7 @@ enum {
      * server sends a bookmark shortly before the end. */
     WATCH_S = 50,
     WATCH_MS = (WATCH_S + 10) * 1000,
-    RETRY_MIN_MS = 200,
-    RETRY_MAX_MS = 4000,
-    RETRY_AFTER_MAX_S = 60,
+    WORKING_WATCH_MS = 4000,
     PAUSE_STEP_MS = 100,
     NAMED_PORTS_MAX = 32, /* in an instance's metadata */
     VERSION_MAX = 128,
@@ -317,19 +315,17 @@ static void report(struct follower *f)
     memcpy(f->reported, r->why, CAUSE_BYTES);
 }
 
-static void pause_for(struct follower *f, int64_t delay_ms)
+static void back_off(struct follower *f, int failures)
 {
-    int64_t asked_s = f->result.retry_after_s;
-    int64_t asked_ms = 1000 * (asked_s < RETRY_AFTER_MAX_S ? asked_s : RETRY_AFTER_MAX_S);
-    delay_ms = delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(delay_ms / 2));
-    int64_t until_ms = loop_lasting_ms() + (asked_ms > delay_ms ? asked_ms : delay_ms);
+    struct fetch last = { .status = f->result.status, .retry_after_s = f->result.retry_after_s };
+    int64_t until_ms = loop_lasting_ms() + fetch_retry_policy(&last, failures).pause_ms;
     while (step(f) && loop_lasting_ms() < until_ms)
         poll(NULL, 0, PAUSE_STEP_MS);
 }
 
 static void follow(struct follower *f)
 {
-    int64_t delay_ms = 0;
+    int failures = 0;
     while (step(f)) {
         if (!f->version[0])
             list(f);
@@ -340,11 +336,10 @@ static void follow(struct follower *f)
         if (!step(f))
             return;
         report(f);
-        delay_ms = loop_lasting_ms() - began_ms > RETRY_MAX_MS
-                       ? 0
-                       : backoff_next_delay_ms(delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
-        if (delay_ms)
-            pause_for(f, delay_ms);
+        if (loop_lasting_ms() - began_ms > WORKING_WATCH_MS)
+            failures = 0;
+        else
+            back_off(f, failures++);
     }
 }
 
@@ -360,7 +355,7 @@ int sync_run_kubernetes(const struct options *o, struct arena *arena)
     if (ns && (!ns[0] || ns[strspn(ns, "abcdefghijklmnopqrstuvwxyz0123456789-")]))
         return cli_error(EXIT_USAGE, "--from-namespace takes the name of one namespace; for "
                                      "several, leave it out and label the Services");
-    f.sync = sync_open(o, o->args[1]);
+    f.sync = sync_open(o, o->args[1], option_text(o, "ns"));
     if (!f.sync)
         return EXIT_USAGE;
     f.api = kube_api_open(option_text(o, "kubeconfig"), option_text(o, "kube-context"), arena);

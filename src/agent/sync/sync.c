@@ -31,19 +31,20 @@ struct sync {
     struct options options;
     struct client *client;
     struct arena scratch;
-    const char *owner;
+    const char *owner, *ns;
     char tag[sizeof(SYNC_TAG_PREFIX) + OWNER_MAX];
     /* These map a service's name, in lower case, to an object of its registrations by ID. A service
      * is compared when the two differ; null in `written` stands for unknown. */
     json_t *wanted, *written;
     json_t *refused; /* the services whose refusal has been reported */
+    json_t *warning; /* the text of sync_warn, or NULL */
     json_t *own_id;  /* the full ID of the sync's own instance, once a comparison has found it */
     int64_t compare_ms, retry_ms, delay_ms, heartbeat_ms;
     bool denied, changed;
     bool confirmed; /* by the source, since the last heartbeat */
 };
 
-struct sync *sync_open(const struct options *o, const char *owner)
+struct sync *sync_open(const struct options *o, const char *owner, const char *ns)
 {
     size_t len = strspn(owner, "abcdefghijklmnopqrstuvwxyz0123456789-");
     if (!len || len > OWNER_MAX || owner[len]) {
@@ -55,6 +56,7 @@ struct sync *sync_open(const struct options *o, const char *owner)
     s->options = *o;
     s->options.quiet = true;
     s->owner = owner;
+    s->ns = ns;
     snprintf(s->tag, sizeof(s->tag), SYNC_TAG_PREFIX "%s", owner);
     s->written = json_object();
     s->refused = json_object();
@@ -76,6 +78,7 @@ void sync_close(struct sync *s)
     json_decref(s->written);
     json_decref(s->refused);
     json_decref(s->own_id);
+    json_decref(s->warning);
     arena_close(&s->scratch);
     mem_free(&cli_heap, s, sizeof(*s));
 }
@@ -102,9 +105,9 @@ void sync_set(struct sync *s, json_t *instances)
             arena_format(&s->scratch, "%s:%s:%s", s->owner, service, jsonr_get_string(from, "id"));
         json_array_extend(tags, json_object_get(from, "tags"));
         json_array_append_new(tags, json_string(s->tag));
-        json_t *change = json_pack("{s:s,s:s,s:s*,s:i,s:o}", "kind", "register", "id", id, "ns",
-                                   option_text(&s->options, "ns"), "ttl_s",
-                                   (int)jsonr_get_integer(from, "ttl_s"), "tags", tags);
+        json_t *change =
+            json_pack("{s:s,s:s,s:s*,s:i,s:o}", "kind", "register", "id", id, "ns", s->ns, "ttl_s",
+                      (int)jsonr_get_integer(from, "ttl_s"), "tags", tags);
         json_object_update_missing(change, from);
         if (!json_object_get(s->wanted, service))
             json_object_set_new(s->wanted, service, json_object());
@@ -117,6 +120,16 @@ void sync_set(struct sync *s, json_t *instances)
 void sync_confirm(struct sync *s)
 {
     s->confirmed = true;
+    json_decref(s->warning);
+    s->warning = NULL;
+}
+
+void sync_warn(struct sync *s, const char *why)
+{
+    sync_confirm(s);
+    s->warning = json_string(why);
+    if (!s->warning) /* The text is not UTF-8. */
+        s->warning = json_string("see the log of the sync");
 }
 
 /* ---- requests ---- */
@@ -151,7 +164,7 @@ static int list(struct sync *s, const char *service, json_t **out)
     path_add(&path, service ? service : "", "");
     buf_text(&path, own ? ":explain" : "");
     path_query(&path, "tag", s->tag);
-    path_query(&path, "ns", option_text(&s->options, "ns"));
+    path_query(&path, "ns", s->ns);
     path_query(&path, "health", service && !own ? "any" : NULL);
     path_query(&path, "consistency", s->options.consistency ? NULL : "linearizable");
     return ask(s, arena_take_text(&s->scratch, &path), SPAN_NONE, out);
@@ -344,9 +357,10 @@ static void send_heartbeat(struct sync *s)
 {
     const char *refused = json_object_iter_key(json_object_iter(s->refused));
     json_t *body = json_pack("{s:O,s:s,s:o}", "instance_id", s->own_id, "status",
-                             refused ? "warning" : "passing", "output",
+                             refused || s->warning ? "warning" : "passing", "output",
                              refused ? json_sprintf("the server refuses a change of %s", refused)
-                                     : json_string(""));
+                             : s->warning ? json_incref(s->warning)
+                                          : json_string(""));
     struct buf text;
     buf_open(&text, &cli_heap);
     jsonr_write(body, &text);
@@ -386,23 +400,29 @@ enum sync_state sync_step(struct sync *s)
     return s->delay_ms ? SYNC_WAITING : json_object_size(s->refused) ? SYNC_PARTIAL : SYNC_EQUAL;
 }
 
-int sync_run_remove(const struct options *o, struct arena *arena)
+int sync_clear(struct sync *s)
 {
-    (void)arena;
-    struct sync *s = sync_open(o, o->args[1]);
-    if (!s)
-        return EXIT_USAGE;
     s->wanted = json_object();
     json_object_set_new(s->written, CATALOG_SYNC_SERVICE, json_null()); /* It may be hidden. */
     enum sync_state state = sync_step(s);
+    return state == SYNC_EQUAL     ? EXIT_DONE
+           : state == SYNC_WAITING ? EXIT_UNREACHABLE
+                                   : EXIT_REFUSED;
+}
+
+int sync_run_remove(const struct options *o, struct arena *arena)
+{
+    (void)arena;
+    struct sync *s = sync_open(o, o->args[1], option_text(o, "ns"));
+    if (!s)
+        return EXIT_USAGE;
+    int status = sync_clear(s);
     bool found = s->changed;
     sync_close(s);
-    if (state == SYNC_EQUAL && !found)
+    if (status == EXIT_DONE && !found)
         return cli_error(EXIT_REFUSED,
                          "sync remove: no sync named %s has instances in this namespace; check "
                          "the name and --ns",
                          o->args[1]);
-    return state == SYNC_EQUAL     ? EXIT_DONE
-           : state == SYNC_WAITING ? EXIT_UNREACHABLE
-                                   : EXIT_REFUSED;
+    return status;
 }

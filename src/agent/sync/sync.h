@@ -17,8 +17,8 @@
 
 struct sync;
 
-/* The verb must declare --ns. Prints an error and returns NULL if `owner` is not a valid name. */
-struct sync *sync_open(const struct options *o, const char *owner);
+/* `ns` may be NULL. Prints an error and returns NULL if `owner` is not a valid name. */
+struct sync *sync_open(const struct options *o, const char *owner, const char *ns);
 void sync_close(struct sync *s);
 
 /* Replaces the set, and takes over the reference. Call it only with the source's complete state.
@@ -30,6 +30,8 @@ void sync_set(struct sync *s, json_t *instances);
 
 /* Reports that the source has just confirmed the set. Call it at least once a minute. */
 void sync_confirm(struct sync *s);
+/* Reports that the copy is out of date, and why. This holds until the next sync_confirm. */
+void sync_warn(struct sync *s, const char *why);
 
 enum sync_state {
     SYNC_EQUAL,
@@ -42,6 +44,8 @@ enum sync_state {
  * Reports failures and spaces its retries by itself. Call it after sync_set, and about once a
  * second; it returns at once if nothing is due. */
 enum sync_state sync_step(struct sync *s);
+/* Removes all of the owner's instances, and returns an exit status. */
+int sync_clear(struct sync *s);
 
 /* ---- the verbs of `confman sync` ---- */
 

@@ -1,8 +1,6 @@
 /* Import readers for systems that serve JSON over HTTP: Consul's KV store, the Open API of the
  * Apollo portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
 #include <ctype.h>
-#include <unistd.h>
-#include "base/backoff.h"
 #include "base/format.h"
 #include "base/number.h"
 #include "cli/door.h"
@@ -12,8 +10,7 @@
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
 
-enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
-enum { RETRY_FIRST_MS = 100, RETRY_LAST_MS = 30000 };
+enum { IMPORT_RETRY_MS = 80000, NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
 
 struct http_source {
     struct import_session *h;
@@ -57,20 +54,6 @@ static const char *escaped(struct http_source *s, const char *text)
     return arena_take_text(&s->h->arena, &b);
 }
 
-/* Repeats a request that hits a rate limit, with growing pauses, for about 80 seconds. */
-static enum err fetch_patiently(struct fetch *f)
-{
-    enum err e = fetch_do(f);
-    for (int64_t pause_ms = 0; e == ERR_OK && f->status == 429 && pause_ms < RETRY_LAST_MS;) {
-        pause_ms = backoff_next_delay_ms(pause_ms, RETRY_FIRST_MS, RETRY_LAST_MS);
-        sleep((unsigned)(pause_ms / 1000));
-        usleep((useconds_t)(pause_ms % 1000 * 1000));
-        buf_reset(f->body);
-        e = fetch_do(f);
-    }
-    return e;
-}
-
 /* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
 static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
 {
@@ -88,6 +71,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .ca_file = option_text(h->o, "source-cacert"),
                        .plain_anywhere = true,
                        .timeout_ms = IMPORT_TIMEOUT_S * 1000L,
+                       .retry_ms = IMPORT_RETRY_MS,
                        .bytes_max = JDOC_LARGE_BYTES_MAX,
                        .body = &body };
     s->status = 0;
@@ -96,10 +80,10 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
     if (h->error.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
-    if (fetch_patiently(&f) != ERR_OK)
+    if (fetch_do(&f) != ERR_OK)
         sink_set_error(&h->error, false, "%s", f.why);
     else if ((s->status = f.status) != 200)
-        sink_set_error(&h->error, f.status < 500 && f.status != 429, "%.*s: HTTP %d%s",
+        sink_set_error(&h->error, !fetch_retry_policy(&f, 0).temporary, "%.*s: HTTP %d%s",
                        (int)strcspn(path, "?"), path, f.status,
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,

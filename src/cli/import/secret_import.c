@@ -5,7 +5,6 @@
  * can be repeated: it updates what has not changed in confman since the last import. */
 #include <stdlib.h>
 #include <strings.h>
-#include <unistd.h>
 #include "api/vault/vault.h"
 #include "base/format.h"
 #include "cli/client.h"
@@ -25,7 +24,7 @@ enum {
     BATCH_SECRETS = 15,            /* most secrets that sys/import accepts in one request */
     BATCH_BYTES = 256 << 10,       /* a batch is sent once it exceeds this size */
     SECRET_BYTES_MAX = 1100 << 10, /* limit for one secret with all its versions, as JSON */
-    FETCH_TRIES = 5,
+    SOURCE_RETRY_MS = 60000,
     PATH_BYTES_MAX = 1200,
 };
 
@@ -64,16 +63,11 @@ static const char *escaped(struct import *im, const char *before, const char *pa
 json_t *import_ask_vault(struct import *im, const char *path, const char *query)
 {
     struct fetch *f = &im->source;
-    enum err e = ERR_IO;
     if (im->status != EXIT_DONE)
         return NULL;
     f->url = escaped(im, im->url, path, query);
-    for (unsigned i = 0; i < FETCH_TRIES && (e == ERR_IO || f->status == 429 || f->status > 500);
-         i++) {
-        usleep(i * i * 100000);
-        e = fetch_do(f);
-    }
-    if (e != ERR_OK) {
+    f->retry_ms = SOURCE_RETRY_MS;
+    if (fetch_do(f) != ERR_OK) {
         im->status = cli_error(EXIT_UNREACHABLE, "Vault at %s: %s", im->url, f->why);
         return NULL;
     }

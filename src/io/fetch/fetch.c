@@ -1,4 +1,4 @@
-#include "io/fetch/fetch.h"
+#include "io/fetch/fetch_int.h"
 #define CURL_DISABLE_TYPECHECK /* Its macros cannot call through a function pointer. */
 #include <arpa/inet.h>
 #include <curl/curl.h>
@@ -144,17 +144,23 @@ static size_t take(char *data, size_t one, size_t n, void *context)
     return one * n;
 }
 
+static void copy_header(struct span line, const char *name, char out[FETCH_VALUE_MAX])
+{
+    size_t start = strlen(name), end = line.len;
+    if (end < start || strncasecmp((const char *)line.data, name, start) != 0)
+        return;
+    while (start < end && line.data[start] == ' ')
+        start++;
+    while (start < end && line.data[end - 1] <= ' ')
+        end--;
+    snprintf(out, FETCH_VALUE_MAX, "%.*s", SPAN_ARG(span_of(line.data + start, end - start)));
+}
+
 static size_t take_header(char *data, size_t one, size_t n, void *context)
 {
     struct fetch *f = context;
-    size_t start = strlen("etag:"), end = one * n;
-    if (end < start || strncasecmp(data, "etag:", start) != 0)
-        return one * n;
-    while (start < end && data[start] == ' ')
-        start++;
-    while (start < end && (unsigned char)data[end - 1] <= ' ')
-        end--;
-    snprintf(f->etag, sizeof(f->etag), "%.*s", SPAN_ARG(span_of(data + start, end - start)));
+    copy_header(span_of(data, one * n), "etag:", f->etag);
+    copy_header(span_of(data, one * n), "x-amz-bucket-region:", f->region);
     return one * n;
 }
 
@@ -222,11 +228,6 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     }
     if (f->method)
         lib.curl_easy_setopt(c, CURLOPT_CUSTOMREQUEST, f->method);
-    if (f->aws.scope) {
-        lib.curl_easy_setopt(c, CURLOPT_AWS_SIGV4, f->aws.scope);
-        lib.curl_easy_setopt(c, CURLOPT_USERNAME, f->aws.key_id);
-        lib.curl_easy_setopt(c, CURLOPT_PASSWORD, f->aws.secret);
-    }
     lib.curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
     if (strncasecmp(f->url, "http:", 5) == 0)
         lib.curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */
@@ -251,14 +252,28 @@ void fetch_disable(const char *reason)
     atomic_store(&disabled_reason, reason);
 }
 
-enum err fetch_do(struct fetch *f)
+static enum fetch_outcome outcome_of(CURLcode e)
+{
+    if (e == CURLE_COULDNT_RESOLVE_PROXY || e == CURLE_COULDNT_RESOLVE_HOST ||
+        e == CURLE_COULDNT_CONNECT || e == CURLE_SSL_CONNECT_ERROR)
+        return FETCH_UNSENT;
+    if (e == CURLE_OPERATION_TIMEDOUT || e == CURLE_SEND_ERROR || e == CURLE_RECV_ERROR ||
+        e == CURLE_GOT_NOTHING || e == CURLE_PARTIAL_FILE || e == CURLE_HTTP2 ||
+        e == CURLE_HTTP2_STREAM)
+        return FETCH_CUT;
+    return e == CURLE_OK ? FETCH_ANSWERED : FETCH_FAILED;
+}
+
+enum err fetch_attempt(struct fetch *f)
 {
     char error[CURL_ERROR_SIZE] = "";
     long status = 0;
     curl_off_t retry_after_s = 0;
     const char *disabled = atomic_load(&disabled_reason);
     buf_reset(f->body);
-    f->etag[0] = 0;
+    f->etag[0] = f->region[0] = f->why[0] = 0;
+    f->status = 0;
+    f->outcome = FETCH_FAILED;
     if (disabled && !f->essential) {
         snprintf(f->why, FETCH_WHY_MAX, "%s", disabled);
         return ERR_IO;
@@ -287,14 +302,17 @@ enum err fetch_do(struct fetch *f)
     lib.curl_slist_free_all(headers);
     f->status = (int)status;
     f->retry_after_s = retry_after_s;
+    f->outcome = outcome_of(e);
     if (e == CURLE_OK)
         return ERR_OK;
     if (e == CURLE_WRITE_ERROR) {
         snprintf(f->why, FETCH_WHY_MAX, "the answer has more than %zu bytes", f->bytes_max);
         return ERR_BODY_TOO_LARGE;
     }
-    if (e == CURLE_ABORTED_BY_CALLBACK)
+    if (e == CURLE_ABORTED_BY_CALLBACK) {
+        snprintf(f->why, FETCH_WHY_MAX, "stopped");
         return ERR_STOPPED;
+    }
     snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : lib.curl_easy_strerror(e));
     redact_urls(f->why);
     return ERR_IO;

@@ -20,3 +20,41 @@ TEST(fetch_asks_only_where_it_is_safe)
     EXPECT(!fetch_allows("https://a:65536") && !fetch_allows("https://a:x/"));
     EXPECT(!fetch_allows("https://a/b c") && !fetch_allows("https://a/\r\n"));
 }
+
+TEST(fetch_policy_tells_temporary_failures_from_final_ones)
+{
+    static const struct {
+        enum fetch_outcome outcome;
+        int status;
+        bool temporary, safe_to_post;
+    } cases[] = {
+        { FETCH_ANSWERED, 200, false, false }, { FETCH_ANSWERED, 301, false, false },
+        { FETCH_ANSWERED, 403, false, false }, { FETCH_ANSWERED, 408, true, true },
+        { FETCH_ANSWERED, 429, true, true },   { FETCH_ANSWERED, 503, true, true },
+        { FETCH_ANSWERED, 500, true, false },  { FETCH_ANSWERED, 504, true, false },
+        { FETCH_UNSENT, 0, true, true },       { FETCH_CUT, 200, true, false },
+        { FETCH_FAILED, 503, false, false },
+    };
+    for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++) {
+        struct fetch f = { .outcome = cases[i].outcome, .status = cases[i].status };
+        EXPECT(fetch_retry_policy(&f, 0).temporary == cases[i].temporary);
+        EXPECT(fetch_retry_policy(&f, 0).safe == cases[i].temporary);
+        f.form = "code=1";
+        EXPECT(fetch_retry_policy(&f, 0).safe == cases[i].safe_to_post);
+        f.idempotent = true;
+        EXPECT(fetch_retry_policy(&f, 0).safe == cases[i].temporary);
+    }
+}
+
+TEST(fetch_policy_pauses_grow_and_honour_retry_after)
+{
+    struct fetch f = { .status = 503 };
+    EXPECT(fetch_retry_policy(&f, 0).pause_ms < 250 && fetch_retry_policy(&f, 1).pause_ms >= 250);
+    EXPECT(fetch_retry_policy(&f, 1000).pause_ms < 5000 && !fetch_retry_policy(&f, 0).asked_ms);
+    f.status = 429;
+    EXPECT(fetch_retry_policy(&f, 0).pause_ms == 1000);
+    f.retry_after_s = 30;
+    EXPECT(fetch_retry_policy(&f, 9).pause_ms == 30000);
+    f.retry_after_s = INT64_MAX;
+    EXPECT(fetch_retry_policy(&f, 0).pause_ms == 600000);
+}

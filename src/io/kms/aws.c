@@ -13,7 +13,7 @@
 /* ---- endpoints ---- */
 
 /* An ARN is arn:PARTITION:kms:REGION:ACCOUNT:RESOURCE. */
-static const char *find_region(struct kms_call *c)
+const char *kms_aws_region(struct kms_call *c)
 {
     if (c->region)
         return c->region;
@@ -27,8 +27,12 @@ static const char *find_region(struct kms_call *c)
 
 const char *kms_aws_default_endpoint(struct kms_call *c, const char *service)
 {
-    const char *region = find_region(c);
-    return arena_format(&c->arena, "https://%s.%s.amazonaws.%s/", service, region,
+    const char *region = kms_aws_region(c);
+    /* In GovCloud, the ordinary endpoint of STS is the one for FIPS. */
+    bool fips = strcasecmp(kms_getenv(c, "AWS_USE_FIPS_ENDPOINT", ""), "true") == 0 &&
+                !(strcmp(service, "sts") == 0 && strncmp(region, "us-gov-", 7) == 0);
+    return arena_format(&c->arena, "https://%s%s.%s.amazonaws.%s/", service, fips ? "-fips" : "",
+                        region,
                         strncmp(region, "cn-", 3) == 0     ? "com.cn"
                         : strncmp(region, "eusc-", 5) == 0 ? "eu"
                                                            : "com");
@@ -44,7 +48,7 @@ bool kms_aws_validate(struct kms_call *c)
 {
     if (!kms_is_name(c->kms->aws_key, ":/_-"))
         return kms_fail(c, "seal-aws-kms-key must be the ARN of a key, its ID, or alias/NAME");
-    return kms_is_name(find_region(c), "-") ||
+    return kms_is_name(kms_aws_region(c), "-") ||
            kms_fail(c, "seal-aws-kms-key names no region; give the key's ARN, or set AWS_REGION");
 }
 
@@ -61,12 +65,18 @@ static bool take_credentials(struct kms_call *c, const char *service, const char
     return (out->id[0] && out->secret[0]) || kms_fail(c, "%s returned no credentials", service);
 }
 
-static bool from_environment(struct kms_call *c, struct aws_credentials *out)
+static const char *get_prefixed(struct kms_call *c, const char *prefix, const char *name)
 {
-    out->id = kms_getenv(c, "AWS_ACCESS_KEY_ID", "");
-    out->secret = kms_secret(c, kms_getenv(c, "AWS_SECRET_ACCESS_KEY", ""));
-    out->token = kms_secret(c, kms_getenv(c, "AWS_SESSION_TOKEN", ""));
-    return out->secret[0] || kms_fail(c, "AWS_ACCESS_KEY_ID is set; set AWS_SECRET_ACCESS_KEY too");
+    return kms_getenv(c, arena_format(&c->arena, "%s%s", prefix, name), "");
+}
+
+static bool from_environment(struct kms_call *c, const char *prefix, struct aws_credentials *out)
+{
+    out->id = get_prefixed(c, prefix, "ACCESS_KEY_ID");
+    out->secret = kms_secret(c, get_prefixed(c, prefix, "SECRET_ACCESS_KEY"));
+    out->token = kms_secret(c, get_prefixed(c, prefix, "SESSION_TOKEN"));
+    return (out->id[0] && out->secret[0]) ||
+           kms_fail(c, "%sACCESS_KEY_ID and %sSECRET_ACCESS_KEY must both be set", prefix, prefix);
 }
 
 static bool from_web_identity(struct kms_call *c, struct aws_credentials *out)
@@ -150,10 +160,17 @@ static bool find_credentials(struct kms_call *c, struct aws_credentials *out)
     const char *path = kms_getenv(c, "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", NULL);
     const char *url = path ? kms_join_url(c, ECS_AGENT, path)
                            : kms_getenv(c, "AWS_CONTAINER_CREDENTIALS_FULL_URI", NULL);
+    if (c->is_backup && (kms_getenv(c, "CONFMAN_BACKUP_ACCESS_KEY_ID", NULL) ||
+                         kms_getenv(c, "CONFMAN_BACKUP_SECRET_ACCESS_KEY", NULL)))
+        return from_environment(c, "CONFMAN_BACKUP_", out);
     if (kms_getenv(c, "AWS_ACCESS_KEY_ID", NULL))
-        return from_environment(c, out);
+        return from_environment(c, "AWS_", out);
     if (kms_getenv(c, "AWS_WEB_IDENTITY_TOKEN_FILE", NULL))
         return from_web_identity(c, out);
+    /* The SDKs would use the profile now, so the sources below would be the wrong identity. */
+    if (kms_getenv(c, "AWS_PROFILE", NULL))
+        return kms_fail(c, "AWS_PROFILE is not supported; unset it, or set the variables that "
+                           "\"aws configure export-credentials --format env\" prints");
     if (url)
         return from_container(c, url, out);
     return from_instance(c, out) ||
@@ -164,20 +181,7 @@ bool kms_aws_find_credentials(struct kms_call *c, struct aws_credentials *out)
 {
     *out = (struct aws_credentials){ "", "", "" };
     c->ca_file = kms_getenv(c, "AWS_CA_BUNDLE", NULL);
-    return find_credentials(c, out) &&
-           (!ascii_has_control_char(span_text(out->id)) ||
-            kms_fail(c, "the AWS access key ID contains a control character"));
-}
-
-void kms_aws_sign(struct kms_call *c, const struct aws_credentials *who, const char *service,
-                  struct fetch *f)
-{
-    f->aws.scope = arena_format(&c->arena, "aws:amz:%s:%s", find_region(c), service);
-    f->aws.key_id = who->id;
-    f->aws.secret = who->secret;
-    /* kms_send counts this header, and checks it. */
-    if (who->token[0])
-        f->headers[f->n_headers] = arena_format(&c->arena, "X-Amz-Security-Token: %s", who->token);
+    return find_credentials(c, out);
 }
 
 /* ---- KMS ---- */

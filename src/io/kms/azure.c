@@ -83,6 +83,11 @@ static bool ask_managed_identity(struct kms_call *c, const char *resource)
     const char *url = kms_getenv(c, "IDENTITY_ENDPOINT", NULL), *version = "2019-08-01";
     const char *header = kms_secret(c, kms_getenv(c, "IDENTITY_HEADER", NULL));
     struct fetch f = { .plain_anywhere = true, .headers = { "Metadata: true" } };
+    if (url && kms_getenv(c, header ? "IDENTITY_SERVER_THUMBPRINT" : "IMDS_ENDPOINT", NULL))
+        return kms_fail(c,
+                        "managed identities of %s are not supported; set AZURE_CLIENT_SECRET or "
+                        "AZURE_FEDERATED_TOKEN_FILE",
+                        header ? "Service Fabric" : "Azure Arc");
     if (url && header) {
         f.headers[0] = arena_format(&c->arena, "X-IDENTITY-HEADER: %s", header);
     } else {

@@ -169,30 +169,48 @@ static const char *describe_error(struct kms_call *c)
     return text;
 }
 
+/* AWS reports some temporary refusals with the status 400. It answers a POST to S3 with 200 before
+ * it knows the result. */
+static bool aws_says_busy(const struct fetch *f)
+{
+    static const char *const codes[] = { "ThrottlingException\"",        "<Code>Throttling<",
+                                         "<Code>IDPCommunicationError<", "<Code>RequestTimeout<",
+                                         "<Code>InternalError<",         "<Code>SlowDown<" };
+    bool may_be_error = f->status == 400 || (f->bytes.data && !f->method);
+    for (size_t i = 0; may_be_error && i < sizeof(codes) / sizeof(*codes); i++)
+        if (span_contains(buf_all(f->body), span_text(codes[i])))
+            return true;
+    return false;
+}
+
 bool kms_send(struct kms_call *c, const char *service, struct fetch *f)
 {
     struct buf body;
-    for (; f->n_headers < FETCH_HEADERS_MAX && f->headers[f->n_headers]; f->n_headers++)
+    for (f->n_headers = 0; f->n_headers < FETCH_HEADERS_MAX && f->headers[f->n_headers];
+         f->n_headers++)
         if (ascii_has_control_char(span_text(f->headers[f->n_headers])))
             return kms_fail(c, "a credential for %s contains a control character", service);
     buf_open(&body, &c->heap);
     bool parses = !f->body;
     if (parses) {
         f->body = &body;
-        f->timeout_ms = REQUEST_TIMEOUT_MS;
+        f->timeout_ms = f->retry_ms = REQUEST_TIMEOUT_MS;
         f->bytes_max = RESPONSE_BYTES_MAX;
     }
-    f->essential = true;
+    f->essential = f->idempotent = true;
+    f->says_busy = aws_says_busy;
     f->stop = c->kms->stop;
     f->ca_file = c->ca_file;
     enum err e = fetch_do(f);
     bool succeeded = f->status / 100 == 2;
+    c->kms->asked_ms = fetch_retry_policy(f, 0).asked_ms;
     if (e == ERR_OK && (parses || !succeeded))
         kms_parse_response(c, buf_all(f->body));
     f->body = NULL;
+    f->says_busy = NULL;
     buf_close(&body);
     if (e != ERR_OK)
-        return kms_fail(c, "cannot reach %s: %s", service, e == ERR_STOPPED ? "stopped" : f->why);
+        return kms_fail(c, "cannot reach %s: %s", service, f->why);
     return succeeded ||
            kms_fail(c, "%s returned HTTP status %d%s", service, f->status, describe_error(c));
 }

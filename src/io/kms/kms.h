@@ -12,6 +12,7 @@ struct kms {
     const char *aws_key, *azure_key;
     const atomic_bool *stop; /* ends a call within a second; may be NULL */
     char why[KMS_WHY_MAX];   /* set when a function returns false */
+    int64_t asked_ms;        /* the pause that the service has then asked for, or 0 */
 };
 
 /* Checks the name of the key, without sending a request. */

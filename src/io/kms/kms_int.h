@@ -13,6 +13,7 @@ struct kms_call {
     struct alloc heap;
     struct arena arena;
     const char *ca_file;
+    bool is_backup;     /* the credentials for backups come first */
     const char *region; /* of AWS; NULL for that of the KMS key */
     const char *body;   /* of the last response */
     json_t *response;   /* the same, parsed from JSON or XML; NULL if it is neither */
@@ -48,9 +49,11 @@ struct aws_credentials {
     const char *id, *secret, *token;
 };
 bool kms_aws_find_credentials(struct kms_call *c, struct aws_credentials *out);
-/* Makes libcurl sign the request. May add a header after the first f->n_headers. */
+/* Adds up to five headers after the first f->n_headers. The URL must be canonical: percent-encoded,
+ * with its query sorted by name, and with "=" after each name. */
 void kms_aws_sign(struct kms_call *c, const struct aws_credentials *who, const char *service,
                   struct fetch *f);
+const char *kms_aws_region(struct kms_call *c);
 const char *kms_aws_default_endpoint(struct kms_call *c, const char *service);
 bool kms_aws_validate(struct kms_call *c);
 bool kms_aws_wrap(struct kms_call *c, struct span key, struct buf *out);

@@ -1,12 +1,10 @@
-/* Amazon S3 (API version 2006-03-01). libcurl 7.88 signs a URL exactly as it is given, so every
- * query here is canonical: sorted by name, percent-encoded, and with "=" after each name. */
+/* Amazon S3 (API version 2006-03-01). Every URL here is canonical, as kms_aws_sign requires. */
 #include "io/kms/s3.h"
 #include <openssl/evp.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <time.h>
 #include "base/url.h"
-#include "io/cipher/cipher.h"
 #include "io/kms/kms_int.h"
 #include "wire/xml/xml.h"
 
@@ -21,12 +19,15 @@ enum {
 struct bucket {
     struct kms kms;
     struct kms_call call;
+    const char *name;
     const char *endpoint;      /* from the URL, or NULL */
     const char *base;          /* the bucket's HTTP URL, without a final slash */
     const char *path, *folder; /* PREFIX as given, and with a final slash unless it is empty */
     struct aws_credentials who;
     time_t who_s;
     struct buf response;
+    bool refused;  /* the last request was refused for good */
+    bool stopping; /* no request is repeated */
 };
 
 /* ---- URLs ---- */
@@ -49,16 +50,17 @@ static bool parse_query(struct bucket *b, struct span query)
             c->region = value;
         else
             return kms_fail(c, "the URL's only parameters are endpoint and region; credentials "
-                               "come from the environment, as AWS_ACCESS_KEY_ID does");
+                               "come from variables such as CONFMAN_BACKUP_ACCESS_KEY_ID");
     }
     return kms_is_name(c->region, "-_") || kms_fail(c, "the region must be a name like eu-west-1");
 }
 
 /* Other services than AWS get the bucket in the path, which needs no DNS entry for it. So does a
  * name with dots, which AWS's certificate does not cover. */
-static bool find_base(struct bucket *b, const char *name)
+static bool find_base(struct bucket *b)
 {
     struct kms_call *c = &b->call;
+    const char *name = b->name;
     const char *given = kms_getenv(c, "AWS_ENDPOINT_URL", NULL);
     given = b->endpoint ? b->endpoint : kms_getenv(c, "AWS_ENDPOINT_URL_S3", given);
     if (given &&
@@ -78,17 +80,17 @@ static bool parse_url(struct bucket *b, const char *url)
     struct kms_call *c = &b->call;
     struct url u;
     bool is_url = url_parse(span_text(url), &u) && s3_is_url(url) && !u.has_login;
-    const char *name = arena_text(&c->arena, u.hosts);
+    b->name = arena_text(&c->arena, u.hosts);
     b->path = arena_text(&c->arena, u.path);
     b->folder = u.path.len ? kms_join_url(c, b->path, "/") : "";
     const char *all = arena_format(&c->arena, "/%s", b->folder);
-    if (!is_url || !kms_is_name(name, "._-"))
+    if (!is_url || !kms_is_name(b->name, "._-"))
         return kms_fail(c, "the URL must have the form s3://BUCKET/PREFIX");
     if (strstr(all, "//") || strstr(all, "/./") || strstr(all, "/../") ||
         ascii_has_control_char(u.path))
         return kms_fail(c, "the prefix cannot contain //, /./, /../ or a control character");
     c->region = kms_getenv(c, "AWS_REGION", kms_getenv(c, "AWS_DEFAULT_REGION", "us-east-1"));
-    return parse_query(b, u.query) && find_base(b, name);
+    return parse_query(b, u.query) && find_base(b);
 }
 
 /* The caller must call close_bucket, also after a failure. */
@@ -96,6 +98,7 @@ static bool open_bucket(struct bucket *b, const struct s3 *s)
 {
     *b = (struct bucket){ .kms = { .stop = s->stop } };
     kms_open_call(&b->call, &b->kms);
+    b->call.is_backup = true;
     buf_open(&b->response, &b->call.heap);
     return fetch_load() ? kms_fail(&b->call, "%s", fetch_load()) : parse_url(b, s->url);
 }
@@ -103,15 +106,17 @@ static bool open_bucket(struct bucket *b, const struct s3 *s)
 static bool close_bucket(struct bucket *b, struct s3 *s, bool result)
 {
     memcpy(s->why, b->kms.why, sizeof(s->why));
+    s->refused = b->refused;
     buf_close(&b->response);
     return kms_close_call(&b->call, result);
 }
 
+/* Returns a URL relative to the bucket's. */
 static const char *object_url(struct bucket *b, const char *name)
 {
     struct buf url;
     buf_open(&url, &b->call.heap);
-    buf_format(&url, "%s/", b->base);
+    buf_u8(&url, '/');
     percent_encode(span_text(name ? b->folder : b->path), "~/", &url);
     percent_encode(span_text(name ? name : ""), "~", &url);
     return arena_take_text(&b->call.arena, &url);
@@ -119,13 +124,12 @@ static const char *object_url(struct bucket *b, const char *name)
 
 /* ---- requests ---- */
 
-/* Signs and sends a request, whose response goes to b->response. The signature covers the body, so
- * the service rejects one that was damaged on the way. Buckets with Object Lock also want MD5. */
-static bool send_request(struct bucket *b, struct fetch *f)
+/* The signature covers the body, so the service rejects one that was damaged on the way. Buckets
+ * with Object Lock also want MD5. */
+static bool sign_and_send(struct bucket *b, struct fetch *f)
 {
     struct kms_call *c = &b->call;
-    uint8_t hash[CIPHER_HASH];
-    char hex[2 * CIPHER_HASH + 1] = "";
+    uint8_t hash[EVP_MAX_MD_SIZE];
     unsigned len = 0;
     if (time(NULL) - b->who_s > CREDENTIALS_KEPT_S) {
         c->n_secrets = 0; /* those of the earlier credentials */
@@ -133,9 +137,7 @@ static bool send_request(struct bucket *b, struct fetch *f)
             return false;
         b->who_s = time(NULL);
     }
-    cipher_hash(f->bytes, hash);
-    hex_encode(span_of(hash, sizeof(hash)), hex);
-    f->headers[f->n_headers++] = arena_format(&c->arena, "X-Amz-Content-Sha256: %s", hex);
+    f->url = arena_format(&c->arena, "%s%s", b->base, f->url);
     if (f->bytes.data)
         f->headers[f->n_headers++] = "Content-Type: application/octet-stream";
     if (f->bytes.len && EVP_Digest(f->bytes.data, f->bytes.len, hash, &len, EVP_md5(), NULL) == 1)
@@ -146,33 +148,59 @@ static bool send_request(struct bucket *b, struct fetch *f)
     f->body = &b->response;
     f->bytes_max = PART_BYTES;
     f->timeout_ms = f->timeout_ms ? f->timeout_ms : OTHER_TIMEOUT_MS;
+    f->retry_ms = b->stopping ? 0 : 2 * f->timeout_ms; /* so that a timeout is repeated too */
     return kms_send(c, "S3", f);
 }
 
-/* Returns the text of the next element with this name and moves *xml past it, or returns "". A
+/* Sends a request with a URL relative to the bucket's. The response goes to b->response. If it says
+ * that the bucket is in another region, this request and all later ones go there. */
+static bool send_request(struct bucket *b, struct fetch *f)
+{
+    struct kms_call *c = &b->call;
+    struct fetch unsent = *f;
+    bool good = sign_and_send(b, f);
+    const char *region = f->region[0] ? f->region : kms_field(c, "Error.Region");
+    if (!good && f->status >= 300 && kms_is_name(region, "-_") && strcmp(region, c->region) != 0) {
+        c->region = arena_text(&c->arena, span_text(region));
+        *f = unsent;
+        good = find_base(b) && sign_and_send(b, f);
+    }
+    b->refused = f->status / 100 == 4 && !fetch_retry_policy(f, 0).temporary;
+    return good;
+}
+
+/* Returns the next element with this name and moves *xml past it, or returns an empty span. A
  * listing cannot be converted as a whole, because it repeats elements. */
-static const char *next_element(struct bucket *b, struct span *xml, const char *name)
+static struct span cut_element(struct bucket *b, struct span *xml, const char *name)
 {
     struct arena *a = &b->call.arena;
     struct span open = arena_format_span(a, "<%s>", name),
                 end = arena_format_span(a, "</%s>", name);
     const uint8_t *from = xml->len ? memmem(xml->data, xml->len, open.data, open.len) : NULL;
     if (!from)
-        return "";
+        return SPAN_NONE;
     struct span rest = span_from(*xml, (size_t)(from - xml->data));
     const uint8_t *to = memmem(rest.data, rest.len, end.data, end.len);
     if (!to)
-        return "";
+        return SPAN_NONE;
     size_t len = (size_t)(to - from) + end.len;
     *xml = span_from(rest, len);
-    kms_parse_response(&b->call, span_of(from, len));
+    return span_of(from, len);
+}
+
+/* Returns the text of the first element with this name, or "". */
+static const char *find_text(struct bucket *b, struct span xml, const char *name)
+{
+    struct span element = cut_element(b, &xml, name);
+    if (!element.len)
+        return "";
+    kms_parse_response(&b->call, element);
     return kms_field(&b->call, name);
 }
 
 static const char *response_field(struct bucket *b, const char *name)
 {
-    struct span xml = buf_all(&b->response);
-    return next_element(b, &xml, name);
+    return find_text(b, buf_all(&b->response), name);
 }
 
 bool s3_validate(struct s3 *s)
@@ -197,20 +225,20 @@ static bool list_page(struct bucket *b, const char *start, const char **token, s
                       void *context)
 {
     struct kms_call *c = &b->call;
-    const char *from = *token, *prefix = arena_format(&c->arena, "%s%s", b->folder, start), *key;
-    struct fetch f = { .url = arena_format(
-                           &c->arena, "%s/?%s%s%sdelimiter=%%2F&list-type=2&prefix=%s", b->base,
-                           from[0] ? "continuation-token=" : "", kms_escape(c, from),
-                           from[0] ? "&" : "", kms_escape(c, prefix)) };
+    const char *from = *token, *prefix = arena_format(&c->arena, "%s%s", b->folder, start);
+    struct fetch f = { .url =
+                           arena_format(&c->arena, "/?%s%s%sdelimiter=%%2F&list-type=2&prefix=%s",
+                                        from[0] ? "continuation-token=" : "", kms_escape(c, from),
+                                        from[0] ? "&" : "", kms_escape(c, prefix)) };
     if (!send_request(b, &f))
         return false;
     if (!span_contains(buf_all(&b->response), SPAN("</ListBucketResult>")))
         return kms_fail(c, "the endpoint returned no list of objects; is it an S3 service?");
-    for (struct span xml = buf_all(&b->response); (key = next_element(b, &xml, "Key"))[0];) {
-        struct span rest = xml;
+    for (struct span xml = buf_all(&b->response), one;
+         (one = cut_element(b, &xml, "Contents")).len;) {
+        const char *key = find_text(b, one, "Key");
         if (span_starts(span_text(key), span_text(prefix)))
-            visit(context, key + strlen(b->folder),
-                  strtoull(next_element(b, &rest, "Size"), NULL, 10));
+            visit(context, key + strlen(b->folder), strtoull(find_text(b, one, "Size"), NULL, 10));
     }
     bool more = strcmp(response_field(b, "IsTruncated"), "true") == 0;
     *token = more ? response_field(b, "NextContinuationToken") : NULL;
@@ -218,12 +246,82 @@ static bool list_page(struct bucket *b, const char *start, const char **token, s
            kms_fail(c, "S3 returned only a part of the list; it must support ListObjectsV2");
 }
 
+static bool list_all(struct bucket *b, const char *start, s3_visitor *visit, void *context)
+{
+    bool good = true;
+    for (const char *token = ""; good && token;)
+        good = list_page(b, start, &token, visit, context);
+    return good;
+}
+
 bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context)
 {
     struct bucket b;
-    bool good = open_bucket(&b, s);
-    for (const char *token = ""; good && token;)
-        good = list_page(&b, start, &token, visit, context);
+    bool good = open_bucket(&b, s) && list_all(&b, start, visit, context);
+    return close_bucket(&b, s, good);
+}
+
+/* ---- versions ---- */
+
+/* Appends all pages of the list of versions. */
+static bool list_versions(struct bucket *b, const char *prefix, struct buf *out)
+{
+    struct kms_call *c = &b->call;
+    struct fetch f = { .url = arena_format(&c->arena, "/?prefix=%s&versions=", prefix) };
+    for (const char *url = f.url; send_request(b, &f); url = f.url) {
+        buf_span(out, buf_all(&b->response));
+        if (strcmp(response_field(b, "IsTruncated"), "true") != 0)
+            return true;
+        f = (struct fetch){ .url = arena_format(
+                                &c->arena,
+                                "/?key-marker=%s&prefix=%s&version-id-marker=%s&versions=",
+                                kms_escape(c, response_field(b, "NextKeyMarker")), prefix,
+                                kms_escape(c, response_field(b, "NextVersionIdMarker"))) };
+        if (strcmp(f.url, url) == 0)
+            return kms_fail(c, "S3 returned only a part of the list of versions");
+    }
+    return false;
+}
+
+/* Erases the listing's elements of one kind. `locked` collects the names that were refused. Their
+ * delete markers stay, because the objects would otherwise reappear. */
+static bool erase_all(struct bucket *b, struct span xml, const char *kind, s3_filter *is_due,
+                      void *context, json_t *locked)
+{
+    struct kms_call *c = &b->call;
+    for (struct span one; (one = cut_element(b, &xml, kind)).len;) {
+        const char *key = find_text(b, one, "Key"), *version = find_text(b, one, "VersionId");
+        if (!span_starts(span_text(key), span_text(b->folder)) || json_object_get(locked, key) ||
+            !is_due(context, key + strlen(b->folder)))
+            continue;
+        struct fetch f = { .url = arena_format(&c->arena, "%s?versionId=%s",
+                                               object_url(b, key + strlen(b->folder)),
+                                               kms_escape(c, version)),
+                           .method = "DELETE" };
+        if (!send_request(b, &f) && !b->refused)
+            return false;
+        if (b->refused)
+            json_object_set(locked, key, json_true());
+    }
+    return true;
+}
+
+bool s3_erase_versions(struct s3 *s, const char *start, s3_filter *is_due, void *context)
+{
+    struct bucket b;
+    struct buf all;
+    if (!open_bucket(&b, s) || !send_request(&b, &(struct fetch){ .url = "/?object-lock=" }) ||
+        strcmp(response_field(&b, "ObjectLockEnabled"), "Enabled") != 0)
+        return close_bucket(&b, s, true);
+    json_t *locked = json_object();
+    buf_open(&all, &b.call.heap);
+    const char *prefix = kms_escape(&b.call, arena_format(&b.call.arena, "%s%s", b.folder, start));
+    bool good = list_versions(&b, prefix, &all) &&
+                erase_all(&b, buf_all(&all), "Version", is_due, context, locked) &&
+                erase_all(&b, buf_all(&all), "DeleteMarker", is_due, context, locked) &&
+                !json_object_size(locked);
+    json_decref(locked);
+    buf_close(&all);
     return close_bucket(&b, s, good);
 }
 
@@ -264,6 +362,9 @@ bool s3_get_start(struct s3 *s, size_t len, s3_consumer *consume, void *context)
 /* ---- writing ---- */
 
 struct upload {
+    const char *name;
+    uint64_t sent_bytes;
+    bool is_listed; /* the bucket has the object, with all bytes that were sent */
     s3_producer *produce;
     void *context;
     struct buf pending;
@@ -289,7 +390,14 @@ static bool put_part(struct bucket *b, struct upload *u, const char *url, struct
                          .timeout_ms = PART_TIMEOUT_MS };
     bool good = send_request(b, f);
     buf_consume(&u->pending, len);
+    u->sent_bytes += len;
     return good;
+}
+
+static void note_listed(void *context, const char *name, uint64_t size_bytes)
+{
+    struct upload *u = context;
+    u->is_listed |= strcmp(name, u->name) == 0 && size_bytes == u->sent_bytes;
 }
 
 static bool put_parts(struct bucket *b, struct upload *u, const char *url, const char *id)
@@ -311,8 +419,12 @@ static bool put_parts(struct bucket *b, struct upload *u, const char *url, const
     f = (struct fetch){ .url = arena_format(a, "%s?uploadId=%s", url, id),
                         .bytes = arena_take(a, &xml),
                         .timeout_ms = PART_TIMEOUT_MS };
+    good = good && send_request(b, &f);
+    /* If the response to a successful attempt was lost, its repeat finds the upload gone. */
+    if (f.status == 404)
+        return list_all(b, u->name, note_listed, u) && u->is_listed;
     /* S3 sends the status 200 before it knows the result of this request. */
-    return good && send_request(b, &f) &&
+    return good &&
            (span_contains(buf_all(&b->response), SPAN("</CompleteMultipartUploadResult>")) ||
             kms_fail(&b->call, "S3 did not complete the upload: %s", response_field(b, "Code")));
 }
@@ -330,7 +442,8 @@ static bool put_multipart(struct bucket *b, struct upload *u, const char *url)
         return true;
     /* Abandoned parts cost money, so they are removed even if the caller is stopping. */
     struct kms failed = b->kms;
-    b->kms.stop = NULL;
+    b->stopping = b->kms.stop && atomic_load(b->kms.stop);
+    b->kms.stop = b->stopping ? NULL : b->kms.stop;
     b->who_s = time(NULL);
     f = (struct fetch){ .url = arena_format(&c->arena, "%s?uploadId=%s", url, id),
                         .method = "DELETE",
@@ -344,7 +457,7 @@ bool s3_put(struct s3 *s, const char *name, s3_producer *produce, void *context)
 {
     struct bucket b;
     struct fetch f;
-    struct upload u = { .produce = produce, .context = context };
+    struct upload u = { .name = name, .produce = produce, .context = context };
     bool good = open_bucket(&b, s);
     buf_open(&u.pending, &b.call.heap);
     good = good && fill(&u) &&

@@ -74,20 +74,35 @@ enum err backup_upload_find_newest(struct backup_upload *u, int64_t *out)
     return good ? ERR_OK : fail(u, s.why);
 }
 
-/* The oldest go first, because a bucket's retention policy refuses to delete the newer ones. */
+/* `context` is the name of the newest backup that may be deleted. */
+static bool is_due(void *context, const char *text)
+{
+    const struct backup_name *last = context;
+    struct backup_name name;
+    return backup_name_parse(text, BACKUP_SUFFIX, &name) && name.cluster == last->cluster &&
+           name.at_s <= last->at_s;
+}
+
+/* A backup that a retention policy or a legal hold protects does not keep the others from going. */
 enum err backup_upload_prune(struct backup_upload *u, size_t keep, int64_t interval_s)
 {
     struct s3 s = { .url = u->url, .stop = u->cancelled };
     struct backup_listing l;
+    struct backup_name last = { u->name.cluster, u->name.at_s - (int64_t)keep * interval_s };
     char text[BACKUP_NAME_BYTES];
-    bool good = list_own(u, &s, &l);
-    for (size_t i = 0; good && i + keep < l.objects.n; i++) {
-        struct backup_name name = l.objects.items[i].name;
-        backup_name_format(name, BACKUP_SUFFIX, text);
-        good = u->name.at_s - name.at_s < (int64_t)keep * interval_s || s3_delete(&s, text);
+    enum err e = list_own(u, &s, &l) ? ERR_OK : fail(u, s.why);
+    bool goes_on = e == ERR_OK && l.objects.n >= keep;
+    if (goes_on && l.objects.items[l.objects.n - keep].name.at_s <= last.at_s)
+        last.at_s = l.objects.items[l.objects.n - keep].name.at_s - 1;
+    for (size_t i = 0; goes_on && l.objects.items[i].name.at_s <= last.at_s; i++) {
+        backup_name_format(l.objects.items[i].name, BACKUP_SUFFIX, text);
+        if (!s3_delete(&s, text)) {
+            e = fail(u, s.why);
+            goes_on = s.refused;
+        }
     }
     backup_listing_close(&l);
-    return good ? ERR_OK : fail(u, s.why);
+    return !goes_on || s3_erase_versions(&s, BACKUP_NAME_START, is_due, &last) ? e : fail(u, s.why);
 }
 
 /* ---- producing the file ---- */

@@ -201,14 +201,14 @@ void oidc_start_device_login(struct call *call)
     }
     begin_login(call);
     buf_text(&c->x.wanted, "scope=");
-    percent_encode(span_text(call->node->params.oidc_scopes), "~", &c->x.wanted);
+    percent_encode(o->scopes, "~", &c->x.wanted);
     oidc_send_device_code_request(&c->x);
 }
 
 static void on_poll_result(struct oidc_exchange *x)
 {
     struct oidc_code *c = (struct oidc_code *)x;
-    bool slower = span_is(x->code, "slow_down");
+    bool slower = span_is(x->code, "slow_down") || fetch_retry_policy(&x->job.fetch, 0).temporary;
     struct buf b;
     if (x->fault != OIDC_CODE || (!slower && !span_is(x->code, "authorization_pending"))) {
         log_in(x);
@@ -234,6 +234,7 @@ void oidc_poll_device_login(struct call *call)
         return;
     }
     begin_login(call);
+    c->x.is_scheduled = true;
     buf_text(&c->x.wanted, "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Adevice_code");
     oidc_append_param(&c->x.wanted, "device_code", call->rest->access->code);
     oidc_send_token_request(&c->x);
@@ -259,7 +260,8 @@ static void on_userinfo(struct oidc_exchange *x)
     struct node *n = x->node;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
-    bool refused = x->job.fetch.status >= 400 && x->job.fetch.status < 500;
+    bool refused =
+        x->job.fetch.status / 100 == 4 && !fetch_retry_policy(&x->job.fetch, 0).temporary;
     if (!x->info.len && !refused)
         n->state.identity->oidc->quiet_ms = now + QUIET_MS;
     if (call && refused) {

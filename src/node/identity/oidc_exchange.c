@@ -43,6 +43,7 @@ static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct
     buf_u8(&j->url, 0);
     buf_u8(&j->head, 0);
     j->fetch.url = (const char *)j->url.data;
+    j->fetch.stop = &o->ending;
     if (j->head.len > 1)
         j->fetch.headers[j->fetch.n_headers++] = (const char *)j->head.data;
     j->job = (struct job){ .run = oidc_run_http_request, .done = done };
@@ -81,6 +82,8 @@ static void post_as_client(struct oidc_exchange *x, struct span url, void (*done
     }
     buf_u8(&j->form, 0);
     j->fetch.form = (const char *)j->form.data;
+    if (x->is_scheduled)
+        j->fetch.retry_ms = 0;
     submit(x, url, done);
 }
 

@@ -44,7 +44,7 @@ struct oidc {
     char audiences[2 * PARAM_TEXT_MAX];
     struct buf secret; /* client secret; empty if none */
     bool in_head;      /* send the secret in a Basic header, not in the form */
-    bool ending;       /* shutting down; no new requests start */
+    atomic_bool ending; /* shutting down; no new requests start */
     /* True if the issuer refuses the client secret in logins with a loopback redirect, and in
      * device logins. */
     bool loopback_is_public, device_is_public;
@@ -55,6 +55,8 @@ struct oidc {
     struct arena found, ids; /* memory for the discovery document, and for key IDs */
     /* The issuer's discovery document; its `issuer` field is empty until it has been fetched. */
     struct oidc_discovery discovery;
+    struct span
+        scopes; /* oidc-scopes, without those that the issuer refuses; set with `discovery` */
     VEC(struct oidc_checker) keys;
     /* Number of distinct signing keys; the vector `keys` has one entry for each key and
      * algorithm. */
@@ -154,6 +156,7 @@ struct oidc_exchange {
     bool *grant_is_public;
     bool is_public, in_head;             /* the request has no secret; the secret is in a header */
     bool switched_public, switched_head; /* each is tried the other way at most once */
+    bool is_scheduled; /* the caller repeats a token request that fails temporarily */
     struct oidc_answer answer;
     struct span info; /* the userinfo response, or empty */
     /* OIDC_FINE if the exchange succeeded and the field `answer` is valid. */

@@ -6,6 +6,7 @@
  * cached keys have stopped authenticating new requests. */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "node/identity/oidc_int.h"
 
 enum { ERROR_LOG_INTERVAL_MS = 60000, WITHDRAWN_KEYS_MAX = 16384 };
@@ -20,6 +21,7 @@ void oidc_init_http_request(struct oidc_job *j, const char *ca_file)
     buf_open(&j->head, &j->alloc);
     j->fetch = (struct fetch){ .ca_file = ca_file,
                                .timeout_ms = OIDC_FETCH_MS,
+                               .retry_ms = FETCH_BRIEF_RETRY_MS,
                                .bytes_max = OIDC_BYTES_MAX,
                                .body = &j->body };
 }
@@ -75,6 +77,25 @@ static void finish_fetch(struct oidc *o, const char *error)
         node_schedule_immediate_loop_iteration(n);
 }
 
+/* Google refuses the scope offline_access, and takes a parameter instead. It then returns a refresh
+ * token only if the user is asked for consent. */
+static void adapt_scopes(struct oidc *o)
+{
+    struct oidc_discovery *d = &o->discovery;
+    struct span rest = span_text(o->node->params.oidc_scopes);
+    o->scopes = d->is_google ? SPAN("") : rest;
+    while (d->is_google && rest.len) {
+        struct span scope = span_cut(&rest, ' ');
+        if (span_is(scope, "offline_access"))
+            d->login_url = ARENA_JOIN(&o->found, d->login_url,
+                                      span_text(span_contains(d->login_url, SPAN("?")) ? "&" : "?"),
+                                      SPAN("access_type=offline&prompt=consent"));
+        else
+            o->scopes =
+                ARENA_JOIN(&o->found, o->scopes, span_text(o->scopes.len ? " " : ""), scope);
+    }
+}
+
 static const char *parse_discovery(struct oidc *o)
 {
     struct oidc_discovery d;
@@ -101,6 +122,7 @@ static const char *parse_discovery(struct oidc *o)
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         *texts[i] = arena_copy(&o->found, *texts[i]);
     o->discovery = d;
+    adapt_scopes(o);
     return NULL;
 }
 
@@ -225,6 +247,7 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
     buf_text(&o->job.url, more);
     buf_u8(&o->job.url, 0);
     o->job.fetch.url = (const char *)o->job.url.data;
+    o->job.fetch.stop = &o->ending;
     o->job.job = (struct job){ .run = oidc_run_http_request, .done = on_fetched };
     thread_submit(o->key_worker, &o->job.job);
 }

@@ -26,7 +26,7 @@ void oidc_login_settings(const struct node *n, struct oidc_login_settings *out)
         return;
     out->issuer = span_text(n->params.oidc_issuer);
     out->client = span_text(n->params.oidc_client_id);
-    out->scopes = span_text(n->params.oidc_scopes);
+    out->scopes = o->discovery.issuer.len ? o->scopes : span_text(n->params.oidc_scopes);
     out->login_url = o->discovery.login_url;
     out->device = o->discovery.device_url.len > 0;
 }

@@ -13,7 +13,7 @@
 enum {
     MIN_DELAY_MS = 1000,
     STORE_RETRY_MS = 5000,
-    RETRY_MS = 10000, /* retry delay if the issuer did not respond, or has a new key */
+    RETRY_MS = 10000, /* retry delay if the issuer has a new key, or its response is not usable */
 };
 
 struct oidc_session {
@@ -27,6 +27,7 @@ struct oidc_session {
     /* When to check again whether `ends_ms` has been written to the store; 0 if no such write is
      * pending. */
     int64_t store_again_ms;
+    int failures; /* renewals in a row that have failed */
     bool busy;
     bool is_public; /* the refresh token is sent without the client secret */
 };
@@ -142,6 +143,12 @@ static void store_deadline(struct oidc_session *s)
                               login_session_record_end_ms(n, s->ends_ms));
 }
 
+static void retry_later(struct oidc_session *s)
+{
+    struct fetch_retry retry = fetch_retry_policy(&s->x.job.fetch, s->failures++);
+    s->due_ms = loop_wall_ms(s->node->loop) + (retry.temporary ? retry.pause_ms : RETRY_MS);
+}
+
 /* Extends the session with the refreshed token. Returns false if the session can no longer be
  * renewed. */
 static bool apply_refresh(struct oidc_session *s)
@@ -158,14 +165,16 @@ static bool apply_refresh(struct oidc_session *s)
     }
     bool valid = oidc_verify_refreshed_token(n, s->x.answer.token, s->x.info, buf_all(&s->user),
                                              &ends_ms, &needs_keys);
-    if (!valid && needs_keys) {
-        n->state.identity->oidc->due = true;
-        s->due_ms = loop_wall_ms(n->loop) + RETRY_MS;
+    /* If the last request has failed, it asked for the claims that the token lacks. */
+    if (!valid && (needs_keys || fetch_retry_policy(&s->x.job.fetch, 0).temporary)) {
+        n->state.identity->oidc->due |= needs_keys;
+        retry_later(s);
         return true;
     }
     if (!valid || ends_ms < s->ends_ms)
         return false;
     s->ends_ms = ends_ms;
+    s->failures = 0;
     set_due(s);
     store_deadline(s);
     return true;
@@ -174,11 +183,12 @@ static bool apply_refresh(struct oidc_session *s)
 static void on_refreshed(struct oidc_exchange *x)
 {
     struct oidc_session *s = (struct oidc_session *)x;
-    bool refused = x->fault != OIDC_FINE && x->job.fetch.status >= 400 && x->job.fetch.status < 500;
+    bool refused = x->fault != OIDC_FINE && x->job.fetch.status / 100 == 4 &&
+                   !fetch_retry_policy(&x->job.fetch, 0).temporary;
     CHECK(s->busy);
     s->busy = false;
     if (x->fault != OIDC_FINE)
-        s->due_ms = loop_wall_ms(s->node->loop) + RETRY_MS;
+        retry_later(s);
     if (refused || (x->fault == OIDC_FINE && !apply_refresh(s)))
         s->due_ms = INT64_MAX; /* stop renewing; the session expires at its deadline */
     if (refused)
@@ -193,7 +203,7 @@ static void renew(struct oidc_session *s)
     oidc_init_token_exchange(&s->x, s->node, &s->is_public, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
     oidc_append_param(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
-    s->busy = true;
+    s->busy = s->x.is_scheduled = true;
     oidc_send_token_request(&s->x);
 }
 

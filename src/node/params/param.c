@@ -117,14 +117,32 @@ static enum err read_environment(struct params *p, char *why)
  * confman. */
 static bool has_other_use(const char *suffix)
 {
-    static const char *const names[] = {
-        "ENDPOINT", "USER",       "TOKEN",       "PASSWORD_FILE",
-        "CACERT",   "CERT",       "KEY",         "INSECURE_SKIP_TLS_VERIFY",
-        "TIMEOUT",  "CONTEXT",    "CONTEXTS",    "SESSION",
-        "SESSIONS", "LABELS",     "MESH_JOIN",   "SEAL_TRANSIT_TOKEN",
-        "PROJECT",  "TOKEN_FILE", "ENVIRONMENT", "CACHE_FILE",
-        "CLIENT",   "INSTANCE",   "STRICT_READS"
-    };
+    static const char *const names[] = { "ENDPOINT",
+                                         "USER",
+                                         "TOKEN",
+                                         "PASSWORD_FILE",
+                                         "CACERT",
+                                         "CERT",
+                                         "KEY",
+                                         "INSECURE_SKIP_TLS_VERIFY",
+                                         "TIMEOUT",
+                                         "CONTEXT",
+                                         "CONTEXTS",
+                                         "SESSION",
+                                         "SESSIONS",
+                                         "LABELS",
+                                         "MESH_JOIN",
+                                         "SEAL_TRANSIT_TOKEN",
+                                         "PROJECT",
+                                         "TOKEN_FILE",
+                                         "ENVIRONMENT",
+                                         "CACHE_FILE",
+                                         "CLIENT",
+                                         "INSTANCE",
+                                         "STRICT_READS",
+                                         "BACKUP_ACCESS_KEY_ID",
+                                         "BACKUP_SECRET_ACCESS_KEY",
+                                         "BACKUP_SESSION_TOKEN" };
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++)
         if (strcmp(suffix, names[i]) == 0)
             return true;

@@ -34,6 +34,8 @@ static const char *send_request(struct vault_request *r, struct buf *answer)
         .stop = r->stop,
         .ca_file = p->reference_vault_ca_file,
         .timeout_ms = PROVIDER_REQUEST_MS,
+        .retry_ms = FETCH_BRIEF_RETRY_MS,
+        .idempotent = true, /* the only POST renews a lease */
         .bytes_max = PROVIDER_ANSWER_MAX,
         .body = answer,
     };

@@ -237,6 +237,8 @@ rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const
                                .stop = &j->stop,
                                .ca_file = n->params.rollout_ca_file,
                                .timeout_ms = GATE_TIMEOUT_MS,
+                               .retry_ms = FETCH_BRIEF_RETRY_MS,
+                               .idempotent = g->kind == ROLLOUT_QUERY,
                                .bytes_max = GATE_BYTES_MAX };
     alloc_heap(&j->alloc);
     arena_open(&j->arena, &j->alloc);

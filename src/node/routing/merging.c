@@ -106,6 +106,7 @@ static void submit(struct merging *m, struct span url)
                                .stop = &m->stop,
                                .ca_file = "",
                                .timeout_ms = WEBHOOK_MS,
+                               .retry_ms = FETCH_BRIEF_RETRY_MS,
                                .bytes_max = REGION_SIBLING_MAX,
                                .body = &m->answer };
     thread_submit(m->worker, &m->job);

@@ -98,7 +98,9 @@ static enum err call_cloud(struct seal_job *j, bool wraps, struct span in, struc
     struct kms cloud = { .aws_key = p->seal_aws_kms_key,
                          .azure_key = p->seal_azure_key,
                          .stop = &seal_of(j->node)->transit->stop };
-    if (!(wraps ? kms_wrap : kms_unwrap)(&cloud, in, out))
+    bool good = (wraps ? kms_wrap : kms_unwrap)(&cloud, in, out);
+    j->asked_ms = cloud.asked_ms;
+    if (!good)
         return fail(j, verb, cloud.why);
     if (wraps ? out->len > SECRET_SEALED_MAX : out->len != CIPHER_KEY)
         return fail(j, verb, "the KMS returned a value of the wrong length");

@@ -19,6 +19,8 @@
 /* ---- on the worker thread ---- */
 
 struct exchange {
+    bool is_last; /* no other address is left to try */
+    bool refused; /* the last request was refused for good */
     struct seal_job *j;
     const struct params *p; /* immutable by now, so safe to read on this thread */
     struct transit *transit;
@@ -68,6 +70,8 @@ static enum err send_request(struct exchange *x, enum transit_op op, struct span
     struct seal_job *j = x->j;
     struct fetch f = { .ca_file = x->p->seal_transit_ca_file,
                        .timeout_ms = SEAL_FETCH_MS,
+                       .retry_ms = x->is_last ? FETCH_BRIEF_RETRY_MS : 0,
+                       .idempotent = op != TRANSIT_LOGIN,
                        .bytes_max = TRANSIT_ANSWER_MAX,
                        .body = &x->answer,
                        .headers = { "X-Vault-Request: true" },
@@ -94,8 +98,11 @@ static enum err send_request(struct exchange *x, enum transit_op op, struct span
         f.headers[f.n_headers++] = terminate_string(&x->name_space);
     }
     enum err e = fetch_do(&f);
+    struct fetch_retry retry = fetch_retry_policy(&f, 0);
     j->status = e == ERR_OK ? f.status : 0;
-    snprintf(why, sizeof(why), "%.*s", FETCH_WHY_MAX, e == ERR_STOPPED ? "stopped" : f.why);
+    x->refused = f.status / 100 == 4 && !retry.temporary;
+    j->asked_ms = retry.asked_ms;
+    snprintf(why, sizeof(why), "%.*s", FETCH_WHY_MAX, f.why);
     if (e == ERR_OK)
         e = transit_read(op, f.status, buf_all(&x->answer), &x->arena, &x->a, why);
     if (e != ERR_OK) /* do not quote an error message that echoes our token */
@@ -185,11 +192,15 @@ static void revoke_token(struct exchange *x)
     char why[SEAL_WHY_MAX];
     struct seal_job *j = x->j;
     int status = j->status;
+    bool refused = x->refused;
+    int64_t asked_ms = j->asked_ms;
     memcpy(why, j->why, sizeof(why));
     enum err unused = send_request(x, TRANSIT_REVOKE, SPAN_NONE, SPAN_NONE);
     (void)unused;
     memcpy(j->why, why, sizeof(why));
     j->status = status;
+    x->refused = refused;
+    j->asked_ms = asked_ms;
 }
 
 static enum err run_at_address(struct exchange *x)
@@ -216,9 +227,9 @@ static void run_job(struct job *job)
     memcpy(list, x.p->seal_transit_address, sizeof(list));
     for (char *one; (one = strsep(&rest, ",")) != NULL;) {
         memcpy(x.address, one, strlen(one) + 1);
+        x.is_last = !rest;
         j->err = run_at_address(&x);
-        bool no = j->status >= 400 && j->status < 500 && j->status != 429;
-        if (j->err == ERR_OK || j->err == ERR_STOPPED || j->err == ERR_BAD_REQUEST || no)
+        if (j->err == ERR_OK || j->err == ERR_STOPPED || j->err == ERR_BAD_REQUEST || x.refused)
             break;
     }
     close_exchange(&x);
@@ -255,6 +266,8 @@ static void on_failure(struct node *n, const struct seal_job *j)
     int64_t half = t->delay_ms / 2;
     t->next_ms =
         loop_now_ms(n->loop) + half + (int64_t)prng_below(&n->state.secrets->prng, (uint64_t)half);
+    if (t->next_ms < loop_now_ms(n->loop) + j->asked_ms)
+        t->next_ms = loop_now_ms(n->loop) + j->asked_ms;
     t->delay_ms = backoff_nth_delay_ms(1, t->delay_ms, SEAL_RETRY_MAX_MS);
     bool same = strcmp(t->why, j->why) == 0;
     memcpy(t->why, j->why, sizeof(t->why));
@@ -347,6 +360,7 @@ static void start_job(struct node *n, struct seal_job *j, enum seal_task task)
     j->busy = true;
     j->seen = seal_of(n)->seen;
     j->status = 0;
+    j->asked_ms = 0;
     j->why[0] = 0;
     n->metrics.seal_transit_attempts++;
     thread_submit(n->state.secrets->transit_worker, &j->job);

@@ -237,6 +237,7 @@ struct seal_job {
     char sealed[SECRET_SEALED_MAX + 1];
     enum err err;
     int status; /* HTTP status; 0 if there was no response */
+    int64_t asked_ms; /* the pause that the service has asked for, or 0 */
     char why[SEAL_WHY_MAX];
     int64_t ttl_s; /* SEAL_TOKEN only; 0 if the token never expires */
     bool renewable;

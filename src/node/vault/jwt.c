@@ -49,6 +49,8 @@ bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const c
     f->request.url = VAULT_TEXT(w, "%s", url);
     f->request.ca_text = arena_copy(w->arena, span_text(ca_pem));
     f->request.timeout_ms = FETCH_MS;
+    f->request.retry_ms = FETCH_BRIEF_RETRY_MS;
+    f->request.idempotent = true; /* the only POST is a TokenReview */
     f->request.bytes_max = FETCH_BYTES_MAX;
     f->request.stop = &vault_state(w->node)->stop;
     return vault_run_on_worker(w, VAULT_LANE_NETWORK, run_fetch, f);

@@ -45,6 +45,7 @@ enum err oidc_discovery_read(struct span text, struct arena *arena, struct oidc_
     const json_t *ways = json_object_get(v, "token_endpoint_auth_methods_supported");
     out->secret_in_head = ways && !lists_text(ways, "client_secret_post");
     out->is_entra = json_object_get(v, "cloud_instance_name") != NULL;
+    out->is_google = span_starts(out->login_url, SPAN("https://accounts.google.com/"));
     json_decref(v);
     return out->issuer.len && out->keys_url.len ? ERR_OK : ERR_BAD_REQUEST;
 }
@@ -134,6 +135,8 @@ enum err oidc_device_read(struct span text, struct arena *arena, struct oidc_dev
     out->code = oidc_copy_string_field(v, "device_code", arena);
     out->user_code = oidc_copy_string_field(v, "user_code", arena);
     out->url = oidc_copy_string_field(v, "verification_uri", arena);
+    if (!out->url.len) /* Google follows a draft of RFC 8628. */
+        out->url = oidc_copy_string_field(v, "verification_url", arena);
     out->whole_url = oidc_copy_string_field(v, "verification_uri_complete", arena);
     out->expires_s = seconds(v, "expires_in", 600);
     out->interval_s = seconds(v, "interval", 5); /* RFC 8628 3.2 */

@@ -24,6 +24,7 @@ struct oidc_discovery {
     struct span login_url, token_url, info_url, logout_url, device_url;
     bool secret_in_head; /* the client's secret may not stand in the form */
     bool is_entra;       /* the issuer is Microsoft's Entra ID */
+    bool is_google;
 };
 
 /* ERR_BAD_REQUEST: no JSON object, or without issuer and jwks_uri. Spans are in the arena. */

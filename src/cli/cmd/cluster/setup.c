@@ -603,7 +603,10 @@ static void clear_server_variables(struct arena *arena)
         const char *name = arena_text(arena, span_of(*entry, strcspn(*entry, "=")));
         bool clear = strncmp(name, "CONFMAN_", 8) == 0 && strchr(*entry, '=') &&
                      !space_separated_list_contains(
-                         "CONFMAN_CONTEXT CONFMAN_CONTEXTS CONFMAN_SEAL_TRANSIT_TOKEN", name);
+                         "CONFMAN_CONTEXT CONFMAN_CONTEXTS CONFMAN_SEAL_TRANSIT_TOKEN "
+                         "CONFMAN_BACKUP_ACCESS_KEY_ID CONFMAN_BACKUP_SECRET_ACCESS_KEY "
+                         "CONFMAN_BACKUP_SESSION_TOKEN",
+                         name);
         entry = clear && unsetenv(name) == 0 ? environ : entry + 1;
     }
     unsetenv("NOTIFY_SOCKET");
