@@ -398,6 +398,7 @@ export function secrets(view) {
       menu("More", [
         ["Seal…", () => sealStatus(read).catch(complain)],
         mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],
+        ["Database leases", () => location.assign("#/leases")],
         mayBelow("read", "confman/policy/") && [
           "Vault policies and mounts",
           () => location.assign("#/vault"),

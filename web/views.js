@@ -11,6 +11,7 @@ import { configs } from "./configs.js";
 import { flags } from "./flags.js";
 import { flag } from "./flag.js";
 import { secrets } from "./secrets.js";
+import { leases } from "./leases.js";
 import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
@@ -66,6 +67,7 @@ export const VIEWS = {
     may: () => mayBelow("read", "confman/secret/"),
   },
   vault: { title: "Vault policies and mounts", under: "secrets", open: vault },
+  leases: { title: "Database leases", under: "secrets", open: leases },
   drafts: {
     title: "Drafts",
     group: "Configure",

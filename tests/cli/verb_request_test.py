@@ -78,6 +78,14 @@ def approle_operation(method, path):
     return None
 
 
+def lease_operation(method, path):
+    for methods, template, fields in routes.table(
+            "src/api/vault/path.def", r'^VAULT\(LEASE_\w+, "(.*?)", SYS, "(.*?)",([^)]*)\)'):
+        if "/v1/vault/sys/" + template.replace("{*}", "{}") == path and method == methods:
+            return set(), set(re.findall(r"(\w+):", fields))
+    return None
+
+
 def entries(path, body):
     """The query parameters and the fields of a row, each as its name and its source."""
     lists = path.partition("?")[2].split("&"), body.strip("{}?").split(", ")
@@ -88,7 +96,7 @@ def unknown(api, method, path, body):
     """What a row uses that the API does not have."""
     route = re.sub(r"[$#]\d\*?", "{}", path.partition("?")[0])
     known = (approle_operation(method, route) if route.startswith(APPROLE)
-             else rest_operation(api, method, route))
+             else rest_operation(api, method, route) or lease_operation(method, route))
     if not known:
         return [f"{method} {route}"]
     return [name for used, names in zip(entries(path, body), known) for name, _ in used

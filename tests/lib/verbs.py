@@ -160,6 +160,7 @@ secret configure s max_versions=5
 secret rotate
 secret remove s
 database list
+database lease list
 rotation list
 service register web 127.0.0.1:2
 service list web
@@ -313,8 +314,9 @@ passwd --user root:p --new-password-file password
 login --user root:p
 logout
 """
-# tests/secrets/database_rotation_test.py runs these.
+# tests/secrets/database_rotation_test.py and database_lease_test.py run these.
 NEED_A_DATABASE = {*("database " + verb for verb in "get set rotate resume delete".split()),
+                   *("database lease " + verb for verb in "get renew revoke".split()),
                    *("rotation " + verb for verb in "get set run confirm stop".split())}
 # Writes that fail after SETUP.
 FAILURES = """

@@ -205,6 +205,67 @@ class RotationTest(RotationCase):
         self.assertIn("administrative account", self.begin(accounts=admin).stderr)
         self.begin().check_returncode()
 
+    def test_a_password_that_an_administrator_has_changed_is_replaced(self):
+        self.begin(grace="1h").check_returncode()
+        leaked = self.login()
+        self.database.sql(f"ALTER ROLE {self.b} PASSWORD 'by hand'")
+        self.node.cli.run("rotation", "run", "db")
+        self.await_status(rotations=2, account=self.b, state="waiting", requested=False)
+        self.assertEqual([self.works(x) for x in (leaked, self.login(), (self.a, "first"))],
+                         [False, True, True])
+        self.node.cli.run("rotation", "confirm", "db").check_returncode()
+        self.await_status(state="idle")
+        # A new leader checks the password at once, and not after five minutes.
+        leaked = self.login()
+        for account in self.a, self.b:
+            self.database.sql(f"ALTER ROLE {account} PASSWORD 'by hand'")
+        self.node.stop()
+        self.node.start()
+        self.await_status(rotations=3, account=self.a)
+        self.assertEqual((self.works(leaked), self.works(self.login())), (False, True))
+
+    def test_a_restarted_member_waits_for_the_instances_that_it_has_forgotten(self):
+        self.node.stop()
+        self.node.args += ["--deliveries-keep-ms", "20000"]
+        self.node.start()
+        self.begin().check_returncode()
+        wait_until(lambda: "may not know all instances" in str(self.status()["waiting_for"]), 60,
+                   "the member is awaited")
+        self.assertTrue(self.works((self.a, "first")))
+        self.await_status(state="idle")
+
+    def test_the_databases_of_a_server_share_its_accounts(self):
+        rest, cli, admin = self.node.rest, self.node.cli, self.a + "_admin"
+        self.database.sql(f"CREATE ROLE {admin} LOGIN CREATEROLE PASSWORD 'known'")
+        self.database.sql(f"GRANT {self.a}, {self.b} TO {admin} WITH ADMIN OPTION")
+        other = self.database.url.replace("/postgres?", "/template1?")
+        rest.must("PUT", "/v1/databases/main", dict(user=admin, password="known"))
+        rest.must("PUT", "/v1/databases/billing", dict(url=other, user=admin, password="known"))
+        vault = self.node.vault_api
+        vault.must("POST", "/v1/sys/mounts/database", dict(type="database"))
+        for name, password in ("same", "known"), ("guess", "wrong"):
+            vault.must("POST", "/v1/database/config/" + name, dict(
+                plugin_name=self.database.plugin, connection_url=self.database.vault_url,
+                username=admin, password=password, verify_connection=False))
+        cli.run("database", "rotate", "billing").check_returncode()
+        self.assertFalse(self.works((admin, "known")))
+        self.begin().check_returncode()
+        vault.must("POST", "/v1/database/reset/same")
+        vault.expect(400, "POST", "/v1/database/reset/guess")
+        self.assertIn(f"as {admin}", cli.run("database", "set", "third", "--url", other).stdout)
+        for account, why in (self.a, "already managed by"), (ADMIN, "account of database fourth"):
+            rest.must("PUT", "/v1/databases/fourth",
+                      dict(url=other, user=ADMIN, password=ADMIN_PASSWORD))
+            self.assertIn(why, rest.ask("PUT", "/v1/rotations/other",
+                                        dict(database="third", accounts=[account])).text)
+        self.assertIn("already managed by", rest.ask("PUT", "/v1/databases/fifth", dict(
+            url=other, user=self.b, password=self.login()[1])).text)
+        # After a reset by hand, one database gets the password, and the others borrow it.
+        self.database.sql(f"ALTER ROLE {admin} PASSWORD 'reset'")
+        rest.expect(424, "PUT", "/v1/databases/billing", {})
+        rest.must("PUT", "/v1/databases/main", dict(password="reset"))
+        cli.run("database", "set", "billing").check_returncode()
+
     def test_dry_runs_change_nothing(self):
         def state():
             return self.status(), self.node.cli.run("database", "get", "main").stdout
@@ -316,12 +377,13 @@ class RotationTest(RotationCase):
         self.database.sql("CREATE ROLE boss LOGIN SUPERUSER")
         wait_until(lambda: self.node.cli.run("database", "resume", "main").returncode == 0, 60,
                    "the database is resumed")
-        self.assertEqual((self.works(saved), self.login()), (True, saved))
+        self.assertEqual((self.works(saved), self.works(self.login())), (False, True))
         resumed = self.node.rest.must("POST", "/v1/databases/vault/database/shop?action=resume")
         self.assertEqual({"stranger", "boss", self.a, static, ADMIN}
                          & {*resumed["unknown_accounts"]}, {"stranger"})
         self.node.vault_api.must("GET", "/v1/database/static-creds/app")
-        self.await_status(requested=True, version=3, waiting_for=["shop/lagging is behind"])
+        self.await_status(version=3, waiting_for_count=2)
+        self.assertIn("shop/lagging is behind", self.status()["waiting_for"])
         self.assertTrue(self.works(later))
 
 

@@ -4,6 +4,7 @@ import contextlib
 from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
 from lib.node import free_port, wait_until
 from lib.seal import sealed_node
+from lib.vault_databases import CREATE
 
 
 @contextlib.contextmanager
@@ -24,6 +25,8 @@ def rotating():
             username=ADMIN, password=ADMIN_PASSWORD, allowed_roles="*"))
         node.vault_api.must("POST", "/v1/database/static-roles/app",
                             dict(db_name="shop", username="static", rotation_period="720h"))
+        node.vault_api.must("POST", "/v1/database/roles/reader",
+                            dict(db_name="shop", creation_statements=CREATE, default_ttl="1h"))
         node.rest.put("secrets/other", dict(data=dict(key="value")))
         node.rest.set_config("app/password", "${secret:secret/db/main#password}")
         yield node.url

@@ -1,4 +1,4 @@
-// The rotation of a database password, on the server of rotating.py.
+// The rotation of a database password, and a lease, on the server of rotating.py.
 const assert = require("node:assert");
 const { RestartNeeded, createClient } = require("../../sdk/node");
 const { accessible, close, inspectEveryLook, open, row } = require("./browser.js");
@@ -44,6 +44,28 @@ module.exports = {
     } finally {
       await client.close();
     }
+    await close(page);
+  },
+
+  async lease_is_renewed_and_revoked() {
+    const base = process.env.PAGE_ROTATION;
+    const get = async (path) => (await fetch(`${base}/v1/vault/${path}`)).json();
+    const { lease_id: id, data } = await get("database/creds/reader");
+    const find = async () => (await get(`sys/leases/accounts/${id}`)).data.leases[0];
+    const before = await find();
+    const page = await open("#/secrets", {}, base);
+    await page.hit("More");
+    await page.getByRole("menuitem", { name: "Database leases" }).click();
+    await inspectEveryLook(page, "leases", "database/creds/reader");
+    await page.hit(`Renew ${data.username}`);
+    await page.enter("Duration", "5h");
+    await page.hit("Renew");
+    await page.see("The lease now expires");
+    assert.ok(Date.parse((await find()).expires) - Date.parse(before.expires) >= 4 * 3600e3);
+    await page.hit(`Revoke ${data.username}`);
+    await page.hit("Revoke");
+    await page.see("No leases");
+    assert.strictEqual(await find(), undefined);
     await close(page);
   },
 };

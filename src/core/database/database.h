@@ -7,6 +7,8 @@
  * Invariants: a password is stored before it is set, and is published only after it has logged in.
  * Every job may therefore run again, also on another leader. The old password is retired by setting
  * the one that the account will publish next, so a late job does no harm for a whole rotation.
+ * A password that has been published is never set again, because an administrator may have changed
+ * it after a leak. If it stops working, a new one replaces it.
  *
  * Passwords in these records are encrypted (node/database). Pure. */
 #pragma once
@@ -140,15 +142,23 @@ struct rotation_facts {
 
 enum rotation_outcome { ROTATION_OK, ROTATION_FAILED, ROTATION_LOGIN_REFUSED, ROTATION_UNKNOWN };
 
+/* How far the replacement of a refused active password has come. */
+enum rotation_repair { REPAIR_NONE, REPAIR_NEEDED, REPAIR_STORING, REPAIR_STORED, REPAIR_SET };
+
 /* What one leader knows beyond the record. It may be lost at any time. Times are monotonic. */
 struct rotation_memory {
     int64_t settle_ms; /* how long after its start a job can take effect */
     int64_t quiet_ms;  /* until then, a job of unknown outcome may still take effect */
     int64_t retry_ms, backoff_ms, verify_ms;
-    uint64_t stamp;    /* identifies the phase and password that `progress` is about */
-    int progress;      /* 1 once the idle password is set, and 2 once it has logged in */
-    int repair;        /* 1 once the active password was refused, and 2 once it is set again */
+    uint64_t idle_stamp;   /* identifies the phase and password that the next three are about */
+    int progress;          /* 1 once the idle password is set, and 2 once it has logged in */
+    bool was_set_before;   /* the retirement has set it */
+    bool is_spent;         /* it must not be set, so a new one takes its place */
+    uint64_t active_stamp; /* identifies the publication and password that `repair` is about */
+    enum rotation_repair repair;
+    bool has_repaired; /* and no login has worked since */
     bool active_works; /* as of the last check */
+    bool was_asked;    /* an operator had acted on the waiting rotation at the last step */
     enum { SESSIONS_OPEN, SESSIONS_ENDED, SESSIONS_REFUSED } sessions; /* of the retired account */
     enum rotation_action job;
     bool job_verifies;

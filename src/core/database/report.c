@@ -55,7 +55,7 @@ const char *holder_state_text(enum holder_state state)
         [HOLDER_OLD_SDK] = "uses an SDK before 0.4, whose acknowledgements prove nothing",
         [HOLDER_GONE] = "is disconnected",
         [HOLDER_NO_ANSWER] = "has not reported its instances",
-        [HOLDER_STARTING] = "has just started",
+        [HOLDER_STARTING] = "has started recently, and may not know all instances",
         [HOLDER_TOO_MANY] = "has too many instances to list",
         [HOLDER_ASKED] = "is checking which instances run the new version",
     };

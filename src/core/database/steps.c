@@ -29,22 +29,65 @@ static struct rotation_step enter(const struct rotation *r, enum rotation_action
     return s;
 }
 
-/* After a restore, the database has later passwords than the record, and instances may still use
- * them. The check of the active password sets it again, and only then does this step release it.
- * It becomes a new version, so that instances are notified and earlier acknowledgements prove
- * nothing. The other account is changed only once all instances run that version, and then a
- * rotation replaces the restored password. */
-static struct rotation_step resume(const struct rotation *r, const struct rotation_facts *f,
-                                   bool has_login)
+static bool is_resuming(const struct rotation *r, const struct rotation_facts *f)
+{
+    return r->resumed_ms != f->resumed_ms;
+}
+
+/* A password is replaced in the record only when no job that sets it can still run. After a restore
+ * the secret is withheld, and nothing is known about the original's jobs, so waiting cannot help. */
+static bool is_quiet(const struct rotation *r, const struct rotation_facts *f,
+                     const struct rotation_memory *m)
+{
+    return f->now_ms >= m->quiet_ms || is_resuming(r, f);
+}
+
+/* After a restore, the database may have later passwords than the record, and instances may still
+ * use them. This step releases the restored password if it still works. It becomes a new version,
+ * so that instances are notified and earlier acknowledgements prove nothing. The other account is
+ * changed only once all instances run that version, and then a rotation replaces the restored
+ * password. */
+static struct rotation_step resume(const struct rotation *r, const struct rotation_facts *f)
 {
     bool waits = r->count && rotation_has_two_accounts(r);
-    struct rotation_step s = enter(r, has_login ? ROTATION_PUBLISH : ROTATION_STORE,
-                                   waits ? ROTATION_WAITING : r->phase);
+    struct rotation_step s =
+        enter(r, r->count ? ROTATION_PUBLISH : ROTATION_STORE, waits ? ROTATION_WAITING : r->phase);
     s.next.resumed_ms = f->resumed_ms;
     s.next.requested = s.next.phase != ROTATION_PREPARING;
     if (waits)
         s.next.published_ms = f->wall_ms;
     return s;
+}
+
+static struct rotation_step publish_new(const struct rotation *r, const struct rotation_facts *f,
+                                        int slot)
+{
+    struct rotation_step s =
+        enter(r, ROTATION_PUBLISH, rotation_has_two_accounts(r) ? ROTATION_WAITING : ROTATION_IDLE);
+    s.next.active = slot;
+    s.next.count++;
+    s.next.published_ms = f->wall_ms;
+    s.next.resumed_ms = f->resumed_ms;
+    return s;
+}
+
+/* Gives the active account a new password, for when instances may be using the other account. Its
+ * old password is then gone, so the new one is published without a login. */
+static struct rotation_step
+repair_in_place(const struct rotation *r, const struct rotation_facts *f, struct rotation_memory *m)
+{
+    if (m->repair == REPAIR_STORED)
+        return job(m, ROTATION_SET, r->active, true);
+    if (m->repair == REPAIR_SET) {
+        struct rotation_step s = publish_new(r, f, r->active);
+        s.next.confirmed = r->confirmed;
+        s.next.requested = false;
+        return s;
+    }
+    if (!is_quiet(r, f, m))
+        return (struct rotation_step){ .action = ROTATION_NOTHING };
+    m->repair = REPAIR_STORING;
+    return (struct rotation_step){ ROTATION_CREATE, r->active, *r };
 }
 
 static struct rotation_step prepare(const struct rotation *r, const struct rotation_facts *f,
@@ -55,11 +98,11 @@ static struct rotation_step prepare(const struct rotation *r, const struct rotat
     int needed = two || rotation_is_for_admin(r) ? 2 : 1;
     if (m->progress < needed)
         return job(m, m->progress ? ROTATION_LOGIN : ROTATION_SET, !r->active, false);
-    struct rotation_step s = enter(r, ROTATION_PUBLISH, two ? ROTATION_WAITING : ROTATION_IDLE);
-    s.next.active = !r->active;
-    s.next.count++;
-    s.next.published_ms = f->wall_ms;
-    return s;
+    if (two) {
+        m->active_works = true;
+        m->has_repaired = false;
+    }
+    return publish_new(r, f, !r->active);
 }
 
 /* Instances may be using the other account, so its password stays until they have moved. */
@@ -96,10 +139,11 @@ static struct rotation_step finish_retirement(const struct rotation *r, struct r
 static struct rotation_step advance(const struct rotation *r, const struct rotation_facts *f,
                                     struct rotation_memory *m)
 {
-    /* A password is replaced in the record only when no job that sets it can still run. */
-    bool quiet = f->now_ms >= m->quiet_ms;
-    bool due = r->requested || (r->period_ms && has_passed(r, f, r->period_ms));
+    bool quiet = is_quiet(r, f, m);
+    bool due = r->requested || m->repair || (r->period_ms && has_passed(r, f, r->period_ms));
     bool unused = r->confirmed || (f->proven && has_passed(r, f, r->grace_ms));
+    if (m->is_spent && (r->phase == ROTATION_PREPARING || r->phase == ROTATION_RETIRING))
+        return (struct rotation_step){ quiet ? ROTATION_CREATE : ROTATION_NOTHING, !r->active, *r };
     if (r->phase == ROTATION_PREPARING)
         return prepare(r, f, m);
     if (r->phase == ROTATION_RETIRING)
@@ -112,33 +156,58 @@ static struct rotation_step advance(const struct rotation *r, const struct rotat
     return (struct rotation_step){ .action = ROTATION_NOTHING };
 }
 
+/* Brings the memory up to date with the record. */
+static void follow(const struct rotation *r, const struct rotation_facts *f,
+                   struct rotation_memory *m)
+{
+    uint64_t idle = hash_bytes(r->passwords[!r->active], r->phase);
+    uint64_t active = hash_bytes(r->passwords[r->active], (uint64_t)r->count);
+    bool asked = r->phase == ROTATION_WAITING && (r->requested || r->confirmed);
+    if (idle != m->idle_stamp) {
+        bool is_new = m->is_spent;
+        /* A database with a password history would refuse the same password a second time. */
+        m->progress = m->was_set_before =
+            !is_new && r->phase == ROTATION_PREPARING && r->count && rotation_has_two_accounts(r);
+        /* The original cluster may have published the next password of a backup. */
+        m->is_spent = !is_new && is_resuming(r, f) && !rotation_is_for_admin(r);
+    }
+    if (active != m->active_stamp)
+        m->repair = m->repair == REPAIR_STORING ? REPAIR_STORED : REPAIR_NONE;
+    /* An operator may be reacting to a leak, and may have changed the password already. */
+    if (asked && !m->was_asked)
+        m->verify_ms = 0;
+    m->idle_stamp = idle;
+    m->active_stamp = active;
+    m->was_asked = asked;
+    m->job = ROTATION_NOTHING;
+    m->job_verifies = false;
+}
+
+static bool must_repair_in_place(const struct rotation *r, const struct rotation_facts *f,
+                                 const struct rotation_memory *m)
+{
+    bool other_is_in_use = r->phase == ROTATION_WAITING || is_resuming(r, f) || f->secret_differs;
+    return m->repair > REPAIR_NEEDED ||
+           (m->repair && rotation_has_two_accounts(r) && other_is_in_use);
+}
+
 struct rotation_step rotation_next_step(const struct rotation *r, const struct rotation_facts *f,
                                         struct rotation_memory *m)
 {
-    uint64_t stamp = hash_bytes(r->passwords[!r->active], r->phase);
+    follow(r, f, m);
     /* A single account has no login to check while its password is being replaced. */
-    bool has_login = r->count && (r->phase != ROTATION_PREPARING || rotation_has_two_accounts(r));
-    bool resuming = r->resumed_ms != f->resumed_ms;
-    m->job = ROTATION_NOTHING;
-    m->job_verifies = false;
-    if (stamp != m->stamp) {
-        m->stamp = stamp;
-        m->sessions = SESSIONS_OPEN;
-        m->progress = m->repair = 0;
-    }
+    bool has_login =
+        r->count && !m->repair && (r->phase != ROTATION_PREPARING || rotation_has_two_accounts(r));
     /* A request clears the error, and so ends the wait. */
     if (r->error.len && f->now_ms < m->retry_ms)
         return (struct rotation_step){ .action = ROTATION_NOTHING };
-    if (resuming && (!has_login || m->active_works))
-        return resume(r, f, has_login);
-    if (resuming || (has_login && f->now_ms >= m->verify_ms))
-        return job(m, m->repair == 1 ? ROTATION_SET : ROTATION_LOGIN, r->active, true);
-    if (has_login && f->secret_differs)
-        return publish_again(r, f, m);
-    struct rotation_step s = advance(r, f, m);
-    if (s.action == ROTATION_PUBLISH && rotation_has_two_accounts(r))
-        m->active_works = true;
-    return s;
+    if (is_resuming(r, f) && (!r->count || (has_login && m->active_works)))
+        return resume(r, f);
+    if (must_repair_in_place(r, f, m))
+        return repair_in_place(r, f, m);
+    if (has_login && (is_resuming(r, f) || f->now_ms >= m->verify_ms))
+        return job(m, ROTATION_LOGIN, r->active, true);
+    return has_login && f->secret_differs ? publish_again(r, f, m) : advance(r, f, m);
 }
 
 static bool back_off(struct rotation_memory *m, int64_t now_ms)
@@ -153,14 +222,16 @@ static bool back_off(struct rotation_memory *m, int64_t now_ms)
 static bool on_verified(const struct rotation *r, struct rotation_memory *m,
                         enum rotation_outcome outcome, int64_t now_ms)
 {
-    bool login = m->job == ROTATION_LOGIN;
-    m->active_works = login && outcome == ROTATION_OK;
-    if (login ? outcome == ROTATION_LOGIN_REFUSED && !m->repair : outcome == ROTATION_OK) {
-        m->repair++;
-        return false;
+    m->active_works = outcome == ROTATION_OK;
+    /* If a new password was refused too, the account is locked or this member may not log in.
+     * Further passwords would only disturb the applications. */
+    if (outcome == ROTATION_LOGIN_REFUSED && (!m->has_repaired || r->requested)) {
+        m->repair = REPAIR_NEEDED;
+        m->has_repaired = true;
+        return true;
     }
-    m->repair = 0;
     if (m->active_works) {
+        m->has_repaired = false;
         m->verify_ms = now_ms < m->quiet_ms ? m->quiet_ms : now_ms + ROTATION_VERIFY_MS;
         m->backoff_ms = 0;
         return r->phase == ROTATION_IDLE || r->phase == ROTATION_WAITING;
@@ -180,6 +251,17 @@ static bool on_sessions_ended(struct rotation_memory *m, enum rotation_outcome o
     return outcome != ROTATION_OK && back_off(m, now_ms);
 }
 
+static bool on_repaired(struct rotation_memory *m, enum rotation_outcome outcome, int64_t now_ms)
+{
+    if (outcome == ROTATION_OK) {
+        m->repair = REPAIR_SET;
+        return false;
+    }
+    if (outcome == ROTATION_FAILED)
+        m->repair = REPAIR_NEEDED;
+    return back_off(m, now_ms);
+}
+
 bool rotation_on_outcome(const struct rotation *r, struct rotation_memory *m,
                          enum rotation_outcome outcome, int64_t now_ms)
 {
@@ -189,13 +271,21 @@ bool rotation_on_outcome(const struct rotation *r, struct rotation_memory *m,
     if (m->job == ROTATION_END_SESSIONS)
         return on_sessions_ended(m, outcome, now_ms);
     if (m->job_verifies)
-        return on_verified(r, m, outcome, now_ms);
+        return sets ? on_repaired(m, outcome, now_ms) : on_verified(r, m, outcome, now_ms);
     /* The administrator's old password is refused if an earlier job has already replaced it. */
     if (outcome == ROTATION_OK ||
         (sets && outcome == ROTATION_LOGIN_REFUSED && rotation_is_for_admin(r))) {
         m->progress++;
         return false;
     }
-    m->progress = 0;
+    /* An administrator has changed the idle password since the retirement. */
+    if (outcome == ROTATION_LOGIN_REFUSED && m->was_set_before) {
+        m->is_spent = true;
+        return false;
+    }
+    /* A job of unknown outcome may have put the password into the account's history. */
+    m->is_spent |= sets && outcome == ROTATION_FAILED && !rotation_is_for_admin(r);
+    if (outcome == ROTATION_LOGIN_REFUSED)
+        m->progress = 0;
     return back_off(m, now_ms);
 }

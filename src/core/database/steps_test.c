@@ -20,7 +20,11 @@ struct world {
         int64_t at_ms;
         struct login set;
     } late[LATE_MAX];
-    int faults; /* percent of the steps */
+    int faults;       /* percent of the steps */
+    bool has_history; /* the database refuses a password that it has had */
+    bool is_locked;   /* it refuses every login of the accounts */
+    bool was_set[PASSWORDS], was_published[PASSWORDS];
+    int failures, published_set_again;
     int endings; /* attempts to end the sessions of a retired account */
     bool may_not_end;
 };
@@ -55,6 +59,7 @@ static bool chance(int percent)
 static void begin(uint64_t seed, const char *name, bool two)
 {
     w = (struct world){ .prng = { seed }, .f = { 1, 1, true, false, 0, false } };
+    w.has_history = seed / 2 % 2;
     w.r = (struct rotation){ .name = span_text(name),
                              .accounts = { SPAN("a"), two ? SPAN("b") : SPAN("a") },
                              .period_ms = 1000,
@@ -71,6 +76,15 @@ static void crash(void)
     w.m = rotation_memory_make(w.f.now_ms, SETTLE_MS, true);
 }
 
+static bool set(struct login l)
+{
+    if (w.has_history && w.was_set[l.password])
+        return false;
+    w.was_set[l.password] = true;
+    w.database[l.account] = l.password;
+    return true;
+}
+
 /* A job that fails may still take effect at any time within SETTLE_MS. */
 static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
 {
@@ -78,6 +92,7 @@ static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
     bool sets = s->action == ROTATION_SET, admin = rotation_is_for_admin(&w.r);
     if (sets && admin && !works(w.published))
         return ROTATION_LOGIN_REFUSED;
+    w.published_set_again += sets && w.was_published[l.password];
     for (int i = 0; faulty && sets && i < LATE_MAX; i++)
         if (!w.late[i].at_ms) {
             w.late[i] =
@@ -91,8 +106,8 @@ static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
         return w.may_not_end ? ROTATION_FAILED : ROTATION_OK;
     }
     if (sets)
-        w.database[l.account] = l.password;
-    return works(l) ? ROTATION_OK : ROTATION_LOGIN_REFUSED;
+        return set(l) ? ROTATION_OK : ROTATION_FAILED;
+    return works(l) && !w.is_locked ? ROTATION_OK : ROTATION_LOGIN_REFUSED;
 }
 
 static void step(void)
@@ -100,7 +115,7 @@ static void step(void)
     w.f.now_ms = w.f.wall_ms += 100;
     for (struct late_job *j = w.late; j < w.late + LATE_MAX; j++)
         if (j->at_ms && j->at_ms <= w.f.now_ms) {
-            w.database[j->set.account] = j->set.password;
+            set(j->set);
             j->at_ms = 0;
         }
     if (chance(20))
@@ -112,6 +127,7 @@ static void step(void)
     if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN ||
         s.action == ROTATION_END_SESSIONS) {
         enum rotation_outcome outcome = run_job(&s, faulty);
+        w.failures += outcome != ROTATION_OK;
         if (rotation_on_outcome(&w.r, &w.m, outcome, w.f.now_ms))
             w.r.error = outcome == ROTATION_OK ? SPAN_NONE : SPAN("failed");
     } else if (s.action != ROTATION_NOTHING && (!faulty || chance(50))) {
@@ -119,6 +135,7 @@ static void step(void)
             s.next.passwords[s.slot] = make_password();
         if (s.action == ROTATION_PUBLISH)
             w.published = login_of(&s.next, s.next.active);
+        w.was_published[w.published.password] = true;
         w.r = s.next;
     }
     if (crashes)
@@ -136,7 +153,7 @@ TEST(rotation_keeps_the_passwords_in_use_through_any_crash)
             step();
             EXPECT(works(w.published) && works(w.in_use) && (!in_grace || works(old)));
         }
-        EXPECT(w.r.count > 10);
+        EXPECT(w.r.count > 10 && !w.published_set_again);
     }
 }
 
@@ -148,7 +165,8 @@ TEST(rotation_retires_the_old_password_only_with_proof_or_confirmation)
     w.f.proven = false;
     w.f.wall_ms += 1000000;
     w.r.requested = true;
-    w.m.verify_ms = INT64_MAX;
+    EXPECT(rotation_next_step(&w.r, &w.f, &w.m).action == ROTATION_LOGIN);
+    EXPECT(rotation_on_outcome(&w.r, &w.m, ROTATION_OK, w.f.now_ms));
     EXPECT(rotation_next_step(&w.r, &w.f, &w.m).action == ROTATION_NOTHING);
     w.r.confirmed = true;
     while (w.r.phase != ROTATION_IDLE)
@@ -195,33 +213,72 @@ TEST(rotation_of_one_account_always_has_the_password_in_its_record)
         w.faults = 30;
         for (int i = 0; i < STEPS && !(admin && w.r.count); i++) {
             step();
+            /* The manager can replace a password that a history has refused, except its own. */
             EXPECT(works(w.published) ||
-                   (w.r.phase == ROTATION_PREPARING && works(login_of(&w.r, !w.r.active))));
+                   (w.r.phase == ROTATION_PREPARING &&
+                    (works(login_of(&w.r, !w.r.active)) || (w.has_history && !admin))));
         }
         EXPECT(w.r.count >= (admin ? 1 : 10));
     }
 }
 
-/* A job can outlive its deadline, and a failover or a restore can bring back an older record. */
-TEST(rotation_repairs_the_published_password)
+static void run(int steps)
 {
-    for (int restored = 0; restored <= 1; restored++) {
-        begin(1, "secret/n/p", true);
+    while (steps--)
+        step();
+}
+
+TEST(rotation_never_fails_on_a_password_history)
+{
+    for (int two = 0; two <= 1; two++) {
+        begin(2, "secret/n/p", two);
+        run(STEPS);
+        EXPECT(w.has_history && w.r.count > 10 && !w.failures);
+    }
+}
+
+/* An administrator changes one or both passwords at any moment, or a restore brings back a record
+ * whose passwords the database no longer has. */
+TEST(rotation_replaces_a_changed_password_and_never_sets_it_again)
+{
+    for (uint64_t seed = 1; seed <= 400; seed++) {
+        bool two = seed % 2, restored = seed / 4 % 2, both = seed / 8 % 2;
+        begin(seed, "secret/n/p", two);
+        run(20 + (int)prng_below(&w.prng, 50));
+        struct login leaked = w.published;
         w.r.period_ms = 0;
-        while (w.r.phase != ROTATION_IDLE)
-            step();
-        w.database[0] = w.database[1] = PASSWORDS;
+        w.database[leaked.account] = w.database[both ? !leaked.account : leaked.account] =
+            PASSWORDS;
         w.f.resumed_ms = restored;
         if (restored)
             crash();
-        for (int i = 0; i < (restored ? 10 : ROTATION_VERIFY_MS / 100 + 10); i++) {
+        w.faults = seed / 16 % 2 * 30;
+        for (int i = 0; i < 2 * ROTATION_VERIFY_MS / 100; i++) {
+            struct login other = w.in_use;
+            bool worked = two && other.account != leaked.account && works(other);
             step();
-            EXPECT(!w.r.resumed_ms || works(w.published));
+            EXPECT(!works(leaked) &&
+                   (!worked || w.in_use.password != other.password || works(other)));
+            EXPECT(!w.r.resumed_ms || works(w.published) || w.r.phase == ROTATION_PREPARING);
         }
-        EXPECT(works(w.published) && w.r.count == 1);
-        for (int i = 0; i < STEPS; i++)
-            step();
-        EXPECT(works(w.published) && w.r.count == 1 + restored);
+        EXPECT(works(w.published) && w.r.phase == ROTATION_IDLE && !w.r.error.len);
+        EXPECT(w.r.resumed_ms == restored && !w.published_set_again);
+    }
+}
+
+TEST(rotation_replaces_the_password_of_a_locked_account_only_once)
+{
+    for (int two = 0; two <= 1; two++) {
+        begin(1, "secret/n/p", two);
+        w.r.period_ms = 0;
+        w.r.grace_ms = INT64_MAX;
+        run(10);
+        w.is_locked = true;
+        run(10 * ROTATION_VERIFY_MS / 100);
+        EXPECT(w.r.count == 2 && w.r.error.len && works(w.published));
+        w.is_locked = false;
+        run(STEPS);
+        EXPECT(w.r.count == 2 && !w.r.error.len);
     }
 }
 

@@ -56,6 +56,8 @@ struct database_result {
 /* Checks a driver's name and a URL without connecting. Returns NULL, or a sentence that says what
  * is wrong. A URL with a user or password is refused. */
 const char *database_check_url(struct span driver, struct span url);
+/* True if two checked URLs have a host and port in common. Host names are not resolved. */
+bool database_is_same_server(struct span driver, struct span url, struct span other_url);
 
 /* Serializes a job for sql_run_in_child. The deadline is a time of loop_lasting_ms. */
 void sql_encode_job(const struct database_job *job, int64_t deadline_ms, struct buf *out);

@@ -19,6 +19,26 @@ void rotation_txn_put(struct node *n, struct txn *t, const struct rotation *r);
 enum err database_encrypt_new_password(struct node *n, struct span database,
                                        struct span *out) MUST_CHECK;
 
+/* ---- neighbours.c: the other databases of a server, which has one set of accounts ---- */
+
+/* One write gives a new administrative password to a database and to this many others. */
+enum { DATABASE_SHARERS_MAX = 24 };
+
+struct databases {
+    struct database_record *items; /* in the per-iteration arena */
+    size_t n;
+};
+
+struct databases database_list_neighbours(struct node *n, const struct database_record *d);
+/* Lists the neighbours that have the same administrative user and password. */
+struct databases database_list_sharers(struct node *n, const struct database_record *d);
+/* Gives d the login of the neighbour that was written last, among those with d's user if it has
+ * one. Fails with ERR_NOT_FOUND if there is none. */
+enum err database_borrow_login(struct node *n, struct database_record *d) MUST_CHECK;
+/* Writes an encrypted administrative password to d and to its sharers. */
+enum err database_txn_put_login(struct node *n, struct txn *t, const struct database_record *d,
+                                struct span password) MUST_CHECK;
+
 /* ---- proof.c ---- */
 
 struct proofs *proofs_open(struct node *n);

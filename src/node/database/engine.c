@@ -2,7 +2,7 @@
  *
  * A password is stored before it is set, so a new leader can finish any rotation. After a leader
  * change or an unanswered statement, the next password waits 30 seconds. The leader also logs in
- * with the published password every five minutes, and sets it again if it is refused. */
+ * with the published password every five minutes, and replaces it if it is refused. */
 #include "base/map.h"
 #include "base/vec.h"
 #include "core/region/region.h"
@@ -111,11 +111,11 @@ static void take_result(struct node *n, struct task *t, const struct rotation *r
                                                       [DATABASE_UNREACHABLE] = ROTATION_UNKNOWN };
     bool sets = t->memory.job == ROTATION_SET;
     t->has_result = false;
-    if (sets && t->memory.job_verifies && t->result == DATABASE_OK)
-        slog(SLOG_WARN, "the published password did not work, and was set again", "rotation=%s",
-             slog_quote(arena_text(&n->turn, r->name)));
     t->has_new_error =
         rotation_on_outcome(r, &t->memory, outcomes[t->result], loop_now_ms(n->loop));
+    if (!sets && t->memory.job_verifies && t->memory.repair)
+        slog(SLOG_WARN, "the published password was refused, so a new one will replace it",
+             "rotation=%s", slog_quote(arena_text(&n->turn, r->name)));
     t->error[0] = 0;
     if (!t->has_new_error || t->result == DATABASE_OK)
         return;
@@ -129,19 +129,17 @@ static void take_result(struct node *n, struct task *t, const struct rotation *r
 
 /* ---- writes ---- */
 
-static enum err plan_publication(struct node *n, struct txn *txn, struct database_record d,
+static enum err plan_publication(struct node *n, struct txn *txn, const struct database_record *d,
                                  struct rotation *next)
 {
     struct span name_space, path, password;
     enum err e = ERR_OK;
     if (rotation_is_for_admin(next)) {
-        d.password = next->passwords[next->active];
-        database_txn_put(n, txn, &d);
         rotation_plan_delete(n, txn, next);
-        return ERR_OK;
+        return database_txn_put_login(n, txn, d, next->passwords[next->active]);
     }
     if (rotation_get_secret(next, &name_space, &path)) {
-        e = database_decrypt(n, d.name, next->passwords[next->active], &password);
+        e = database_decrypt(n, d->name, next->passwords[next->active], &password);
         if (e == ERR_OK)
             e = secrets_plan_login(n, txn, name_space, path, next->accounts[next->active], password,
                                    &next->version);
@@ -161,7 +159,7 @@ static enum err write_step(struct node *n, const struct database_record *d,
     if (s->action == ROTATION_CREATE)
         e = database_encrypt_new_password(n, d->name, &next->passwords[s->slot]);
     if (s->action == ROTATION_PUBLISH)
-        e = plan_publication(n, &txn, *d, next);
+        e = plan_publication(n, &txn, d, next);
     else
         rotation_txn_put(n, &txn, next);
     if (e != ERR_OK || (e = replica_propose_txn(n, &txn)) != ERR_OK)

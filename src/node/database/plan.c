@@ -2,6 +2,7 @@
 #include "node/database/database_int.h"
 
 #define TEXT(n, ...) arena_format(&(n)->turn, __VA_ARGS__)
+#define OWNED_BY_ROTATION "the rotation of "
 
 static void put(struct node *n, struct txn *t, struct span key, struct buf *value)
 {
@@ -40,6 +41,37 @@ static const char *already_managed(struct node *n, struct span database, struct 
     return v ? TEXT(n, "the password of account %.*s is already managed by %.*s", SPAN_ARG(account),
                     SPAN_ARG(kv_value(v)))
              : NULL;
+}
+
+/* Returns why the server's other databases rule out this use of the account, or NULL. */
+static const char *check_neighbours(struct node *n, struct databases neighbours,
+                                    struct span account, bool as_admin)
+{
+    const char *why = NULL;
+    for (size_t i = 0; i < neighbours.n && !why; i++) {
+        const struct database_record *d = &neighbours.items[i];
+        why = !as_admin && span_equal(account, d->user)
+                  ? TEXT(n, "%.*s is the administrative account of database %.*s; use another one",
+                         SPAN_ARG(account), SPAN_ARG(d->name))
+                  : already_managed(n, d->name, account);
+    }
+    return why ? TEXT(n, "%s (all databases of a server have the same accounts)", why) : NULL;
+}
+
+/* A database that is new on a server brings its administrative account and its rotations along. */
+static const char *check_arrival(struct node *n, struct txn *t, const struct database_record *d)
+{
+    struct databases neighbours = database_list_neighbours(n, d);
+    struct span prefix = database_account_key(d->name, SPAN_NONE, &n->turn);
+    struct kv_range_result managed = database_list_keys(n, prefix);
+    const char *why = check_neighbours(n, neighbours, d->user, true);
+    for (size_t i = 0; i < managed.n && !why; i++)
+        if (span_starts(kv_value(managed.items[i]), SPAN(OWNED_BY_ROTATION)))
+            why = check_neighbours(n, neighbours, span_from(kv_key(managed.items[i]), prefix.len),
+                                   false);
+    if (neighbours.n)
+        txn_require_no_put_in_prefix(t, n->machine.kv, SPAN(DATABASE_ROTATIONS));
+    return why;
 }
 
 static bool allows_below(const struct database_record *d, struct span secret, struct span account)
@@ -86,6 +118,9 @@ const char *database_plan_put(struct node *n, struct txn *t, const struct databa
         return why;
     if (!exists && database_list_keys(n, SPAN(DATABASE_RECORDS)).n >= DATABASES_MAX)
         return "a cluster has at most 1,000 databases; delete one first";
+    if (!(exists && span_equal(before.url, d->url) && span_equal(before.user, d->user)) &&
+        (why = check_arrival(n, t, d)))
+        return why;
     if (exists && !span_equal(before.allowed, d->allowed) &&
         (why = check_withdrawals(n, t, &before, d)))
         return why;
@@ -106,6 +141,15 @@ const char *database_plan_delete(struct node *n, struct txn *t, struct span name
     if (managed.n)
         return TEXT(n, "database %.*s is still used by %.*s; stop that first", SPAN_ARG(name),
                     SPAN_ARG(kv_value(managed.items[0])));
+    struct database_record d;
+    struct rotation admin;
+    /* Only that rotation's record may have the password that the other databases need. */
+    if (rotation_load(n, rotation_name_for_admin(name, &n->turn), &admin) &&
+        database_load(n, name, &d) && database_list_sharers(n, &d).n)
+        return TEXT(n,
+                    "the password of %.*s, which other databases share, is being changed; wait for "
+                    "that, or give this database another login with confman database set",
+                    SPAN_ARG(d.user));
     txn_require_no_put_in_prefix(t, n->machine.kv, accounts);
     txn_delete(t, key, SPAN_NONE);
     txn_delete(t, rotation_record_key(rotation_name_for_admin(name, &n->turn), t->arena),
@@ -139,23 +183,42 @@ const char *database_plan_admin_rotation(struct node *n, struct txn *t, struct s
                           .database = name,
                           .accounts = { d.user, d.user } },
                     unfinished;
-    return rotation_load(n, r.name, &unfinished) ? rotation_plan_request(n, t, &unfinished)
-                                                 : start(n, t, &d, &r);
+    if (rotation_load(n, r.name, &unfinished))
+        return rotation_plan_request(n, t, &unfinished);
+    struct databases sharers = database_list_sharers(n, &d);
+    if (sharers.n > DATABASE_SHARERS_MAX)
+        return TEXT(n,
+                    "more than %d databases share the account %.*s, so its password cannot change; "
+                    "give some of them another one",
+                    DATABASE_SHARERS_MAX + 1, SPAN_ARG(d.user));
+    for (size_t i = 0; i < sharers.n; i++)
+        if (rotation_load(n, rotation_name_for_admin(sharers.items[i].name, &n->turn), &unfinished))
+            return TEXT(n, "the password of %.*s is already being changed through database %.*s",
+                        SPAN_ARG(d.user), SPAN_ARG(sharers.items[i].name));
+    txn_require_no_put_in_prefix(
+        t, n->machine.kv,
+        rotation_record_key(rotation_name_for_admin(SPAN_NONE, &n->turn), t->arena));
+    return start(n, t, &d, &r);
 }
 
 static const char *claim_accounts(struct node *n, struct txn *t, const struct database_record *d,
                                   const struct rotation *r)
 {
+    struct databases neighbours = database_list_neighbours(n, d);
+    if (neighbours.n) {
+        txn_require_no_put_in_prefix(t, n->machine.kv, SPAN(DATABASE_RECORDS));
+        txn_require_no_put_in_prefix(t, n->machine.kv, SPAN(DATABASE_ROTATIONS));
+    }
     for (int i = 0; i <= rotation_has_two_accounts(r); i++) {
         const char *why = already_managed(n, d->name, r->accounts[i]);
         struct buf owner;
-        if (why)
+        if (why || (why = check_neighbours(n, neighbours, r->accounts[i], false)))
             return why;
         if (span_equal(r->accounts[i], d->user))
             return TEXT(n, "%.*s is the administrative account of the database; use another one",
                         SPAN_ARG(d->user));
         buf_open(&owner, &n->alloc);
-        buf_format(&owner, "the rotation of %.*s", SPAN_ARG(r->name));
+        buf_format(&owner, OWNED_BY_ROTATION "%.*s", SPAN_ARG(r->name));
         put(n, t, database_account_key(d->name, r->accounts[i], &n->turn), &owner);
     }
     return NULL;

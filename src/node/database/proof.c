@@ -111,9 +111,11 @@ static bool write_answer(struct node *n, const struct proofs *p, struct span nam
         return false;
     int64_t uptime_ms = loop_now_ms(n->loop) - p->started_ms;
     bool restarted = loop_wall_ms(n->loop) - uptime_ms > s->created_ms;
-    *forgetful |= restarted && uptime_ms < n->params.deliveries_keep_ms;
-    if (restarted && uptime_ms < RECONNECT_MS)
+    /* Its list of disconnected instances was lost, so it waits as long as it would have for them. */
+    if (restarted && (uptime_ms < n->params.deliveries_keep_ms || uptime_ms < RECONNECT_MS)) {
+        *forgetful = true;
         add_member(n, span_text(n->params.name), HOLDER_STARTING, out);
+    }
     secret_visit_subscribers(n, v, add_instance, &(struct answer){ n, v->mod_revision, out });
     if (out->len >= ROTATION_ANSWER_MAX)
         add_member(n, span_text(n->params.name), HOLDER_TOO_MANY, out);

@@ -26,7 +26,8 @@ struct database_call {
     struct arena *arena; /* the call's */
     const char *detail;  /* of a refusal */
     struct probe *probe;
-    bool probed;
+    bool probed, login_refused;
+    bool borrows; /* the login is that of another database of the server */
     const char *probe_error;
     struct span accounts;  /* that the probe has listed */
     bool writing, written; /* the requested change, as opposed to a missing key */
@@ -80,6 +81,7 @@ static void on_probed(struct node *n, void *context, const struct database_resul
         return;
     c->probe = NULL;
     c->probed = true;
+    c->login_refused = result->outcome == DATABASE_LOGIN_REFUSED;
     c->accounts = arena_copy(c->arena, result->accounts);
     if (result->outcome != DATABASE_OK)
         c->probe_error = arena_text(c->arena, span_text(result->why));
@@ -113,6 +115,21 @@ static bool probe(struct database_call *c, const struct database_record *d,
     return false;
 }
 
+/* Perhaps only confman knows the password. So a database without one that works takes the login of
+ * another database of its server. */
+static enum err borrow_login(struct database_call *c, struct database_record *d)
+{
+    if (d->password.len && !c->login_refused && !c->borrows)
+        return ERR_OK;
+    enum err e = database_borrow_login(c->node, d);
+    if (e == ERR_OK && !c->borrows) {
+        c->borrows = true;
+        c->probed = false;
+        c->probe_error = NULL;
+    }
+    return e == ERR_NOT_FOUND ? ERR_OK : e;
+}
+
 static enum err put_database(struct database_call *c, struct database_record d)
 {
     const struct database_record *given = &c->asked->database;
@@ -127,6 +144,8 @@ static enum err put_database(struct database_call *c, struct database_record d)
     }
     d.user = given->user.len ? given->user : d.user;
     d.allowed = given->allowed.data ? given->allowed : d.allowed;
+    if (d.url.len && !given->password.len && (e = borrow_login(c, &d)) != ERR_OK)
+        return e;
     if (!d.url.len || !d.user.len || (!given->password.len && !d.password.len))
         return FAIL(c, ERR_BAD_REQUEST,
                     "a new database needs a URL, and the user and password of "
@@ -159,7 +178,7 @@ static enum err resume_database(struct database_call *c, struct database_record 
     return commit(c, &t, NULL);
 }
 
-/* True while the engine is still setting a restored password of the database. */
+/* True while the engine is still checking or replacing a restored password of the database. */
 static bool is_resuming(struct node *n, const struct database_record *d)
 {
     struct kv_range_result found = database_list_keys(n, SPAN(DATABASE_ROTATIONS));
@@ -224,7 +243,7 @@ static enum err answer_database(struct database_call *c, const struct database_r
     if (c->asked->verb == DATABASE_ASK_RESUME && is_resuming(n, d))
         return await_engine(c) ? ERR_OK
                                : FAIL(c, ERR_DATABASE_FAILED,
-                                      "a restored password does not work yet, and the server keeps "
+                                      "a secret has no working password yet, and the server keeps "
                                       "trying; see confman rotation list");
     struct jsonw *w = http_begin_json_response(c->arena);
     rest_write_database(d, database_is_paused(n, d), w);

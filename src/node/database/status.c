@@ -55,9 +55,11 @@ static struct holders overdue_holders(struct node *n, const struct rotation *r)
 {
     struct holders all = r->confirmed ? (struct holders){ 0 } : rotation_list_holders(n, r);
     bool late = loop_wall_ms(n->loop) - r->published_ms >= PATIENCE_MS;
+    /* A restart is routine, and matters only if it delays the retirement. */
+    bool in_grace = loop_wall_ms(n->loop) - r->published_ms < r->grace_ms + PATIENCE_MS;
     size_t kept = 0;
     for (size_t i = 0; i < all.n && kept < HOLDERS_SHOWN_MAX; i++)
-        if (late ||
+        if ((late && !(all.items[i].state == HOLDER_STARTING && in_grace)) ||
             (all.items[i].state >= HOLDER_NEEDS_RESTART && all.items[i].state <= HOLDER_OLD_SDK))
             all.items[kept++] = all.items[i];
     all.n = kept;

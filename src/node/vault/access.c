@@ -619,6 +619,14 @@ const struct vault_match *vault_match_request_to_policies(struct vault_work *w)
     return match_policies(w, &w->caller.token, w->request.path, w->request.method == VAULT_LIST);
 }
 
+bool vault_policies_allow_update(struct vault_work *w, const char *path)
+{
+    const struct bearer_token *t = &w->caller.token;
+    return vault_token_has_root_access(w, t) ||
+           (common_capabilities(match_policies(w, t, path, false)) & POLICY_UPDATE &&
+            !creator_is_denied(w, vault_list_denying_ancestors(w, t), path, false));
+}
+
 /* ---- sys/capabilities ---- */
 
 static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_token *t,

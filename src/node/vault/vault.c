@@ -160,7 +160,9 @@ static bool check_final_slash(struct vault_work *w)
  * could obtain a long-lived token, even on a server without --vault-listen. */
 static bool needs_vault_listener(const struct vault_work *w)
 {
-    return w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER);
+    bool is_about_lease =
+        w->route->op >= VAULT_LEASE_ACCOUNTS && w->route->op <= VAULT_LEASE_REVOKE;
+    return w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER) && !is_about_lease;
 }
 
 /* True if the request is meant to change data of the home region. That excludes logins, the routes

@@ -316,6 +316,8 @@ const struct vault_match *vault_match_request_to_policies(struct vault_work *w);
 /* Returns the "deny" rule that decides about the path for this token, or NULL. */
 const struct vault_match *vault_find_deny(struct vault_work *w, const struct bearer_token *t,
                                           const char *path, bool folder);
+/* True if the caller is root, or its policies grant "update" on the path. */
+bool vault_policies_allow_update(struct vault_work *w, const char *path);
 /* True if the rule grants what the request needs, and allows its parameters and wrapping. */
 bool vault_policy_rule_allows_request(struct vault_work *w, const struct policy_match *rule,
                                       json_t *given);

@@ -6,6 +6,7 @@
 #include "cli/message.h"
 #include "cli/output.h"
 #include "cli/request.h"
+#include "cli/table.h"
 
 /* ---- databases ---- */
 
@@ -98,11 +99,105 @@ static void print_resumed(const json_t *answer)
     }
 }
 
+/* ---- the leases of dynamic accounts ---- */
+
+#define LEASES "/v1/vault/sys/leases/"
+
+static void print_leases(const json_t *answer)
+{
+    static const struct column columns[] = {
+        { "ID", "%s", .field = "id" },
+        { "ACCOUNT", "\t%s", .field = "account" },
+        { "USER", "\t%s", .field = "user", .otherwise = "-" },
+        { "STATE", "\t%s", .field = "state" },
+        { "EXPIRES", "\t%s", .field = "expires", .kind = COLUMN_TIME },
+        { "ERROR", "\t%s", .field = "error", .optional = true, .last = true },
+        { 0 },
+    };
+    const json_t *data = json_object_get(answer, "data");
+    table_print(columns, NULL, json_object_get(data, "leases"), NULL);
+    if (jsonr_get_bool(data, "more"))
+        cli_error(EXIT_DONE,
+                  "warning: there are more leases; name a role, as in database/creds/ROLE");
+}
+
+/* Vault's API reports success for the revocation of a lease that does not exist, so a mistyped ID
+ * is caught here. *out is the lease, or the first one below the prefix. */
+static int find_lease(const struct options *o, bool is_prefix, json_t **out)
+{
+    struct buf path;
+    json_t *answer = NULL;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, LEASES "accounts/");
+    path_add(&path, o->args[2], "/");
+    int status = door_read(o, "GET", &path, SPAN_NONE, &answer);
+    *out =
+        json_incref(json_array_get(json_object_get(json_object_get(answer, "data"), "leases"), 0));
+    json_decref(answer);
+    buf_close(&path);
+    if (status == EXIT_DONE &&
+        !(*out && (is_prefix || span_is(jsonr_get_text(*out, "id"), o->args[2]))))
+        return cli_error(EXIT_REFUSED,
+                         "there is no lease %s%s that you may see; see confman database lease list",
+                         is_prefix ? "below " : "", o->args[2]);
+    return status;
+}
+
+static int run_get_lease(const struct options *o, struct arena *arena)
+{
+    json_t *lease;
+    int status = find_lease(o, false, &lease);
+    (void)arena;
+    if (status == EXIT_DONE && o->json) {
+        door_print(lease, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        print_template("{id}: {state}, account {account} in database {database}\n", lease);
+        print_template(jsonr_get_text(lease, "user").len ? "  issued to {user}" : "  issued",
+                       lease);
+        print_template(" at {issued}, expires at {expires}\n", lease);
+        if (json_object_get(lease, "error"))
+            print_template("  error: {error}\n", lease);
+    }
+    json_decref(lease);
+    return status;
+}
+
+static int prepare_revocation(const struct options *o, struct cli_request *r)
+{
+    json_t *lease;
+    bool is_prefix = option_flag(o, "prefix");
+    int status = find_lease(o, is_prefix, &lease);
+    json_decref(lease);
+    if (is_prefix || option_flag(o, "force")) {
+        buf_reset(&r->path);
+        buf_format(&r->path, LEASES "revoke-%s/", option_flag(o, "force") ? "force" : "prefix");
+        path_add(&r->path, o->args[2], "/");
+    }
+    return status;
+}
+
+static const struct cli_option opt_lease_ttl = {
+    "ttl", OPTION_TEXT, "DURATION",
+    .text = "from now, within the role's max_ttl (default: the role's default_ttl)"
+};
+static const struct cli_option opt_lease_prefix = {
+    "prefix", OPTION_FLAG, .text = "revoke all leases below ID, such as database/creds/ROLE"
+};
+static const struct cli_option opt_lease_force = {
+    "force", OPTION_FLAG,
+    .text = "forget a lease whose account cannot be dropped; the account may go on working"
+};
+
+/* ---- the verbs of `database` ---- */
+
 static const struct cli_option opt_url = {
     "url", OPTION_TEXT, "URL", .text = "postgres://HOST:PORT/NAME or mysql://..., without a login"
 };
-static const struct cli_option opt_admin = { "admin", OPTION_TEXT, "USER",
-                                             .text = "an account that may change passwords" };
+static const struct cli_option opt_admin = {
+    "admin", OPTION_TEXT, "USER",
+    .text = "an account that may change passwords (default: that of another database of the server)"
+};
 static const struct cli_option opt_admin_password = {
     "admin-password-file", OPTION_TEXT, "FILE",
     .text = "read its password from this file, or - for standard input (default: ask)"
@@ -129,20 +224,32 @@ static const struct cli_verb database_verbs[] = {
       .would = "replace the administrative password of database $1" },
     { "resume NAME", VERB_WRITES, .method = "POST", .path = "/v1/databases/$1*?action=resume",
       .print = print_resumed, .patient = true,
-      .text = "after a restore, set the passwords again, release them, and list unmanaged accounts",
+      .text = "after a restore, publish passwords that work, and list unmanaged accounts",
       .would = "resume database $1",
       .risk = "If the original cluster still runs, its applications lose their passwords." },
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/databases/$1*", .says = "OK",
       .text = "forget a database and its administrative password", .would = "forget database $1" },
+    { "lease list [PREFIX]", VERB_READS, .method = "GET", .path = LEASES "accounts/$2*",
+      .print = print_leases, .text = "list the leases of dynamic accounts that you may revoke" },
+    { "lease get ID", VERB_READS, run_get_lease, .text = "show a lease" },
+    { "lease renew ID", VERB_WRITES, .method = "POST", .path = LEASES "renew/$2*",
+      .body = "{increment=--ttl}", .says = "the lease expires in {lease_duration} seconds",
+      .patient = true, .text = "extend a lease", .options = { &opt_lease_ttl },
+      .would = "renew lease $2" },
+    { "lease revoke ID", VERB_DESTROYS, .method = "POST", .path = LEASES "revoke/$2*",
+      .prepare = prepare_revocation, .says = "OK", .patient = true,
+      .text = "end a lease, and wait until its account is dropped",
+      .options = { &opt_lease_prefix, &opt_lease_force },
+      .would = "revoke lease $2, and drop its account" },
     { 0 },
 };
 
 const struct cli_command database_command = {
     .name = "database",
     .group = GROUP_FEATURES,
-    .summary = "name the databases whose passwords rotate",
-    .text = "manage the databases in which confman changes passwords. Only root may use this "
-            "command",
+    .summary = "manage databases, and the leases of their accounts",
+    .text = "manage the databases in which confman changes passwords, which only root may do. The "
+            "lease verbs are for the dynamic accounts of Vault's API, and any user may run them",
     .example = "confman database set main --url postgres://db:5432/shop --admin manager",
     .verbs = database_verbs,
 };
