@@ -50,7 +50,9 @@ def project_with_a_database() -> Iterator[Team]:
                       "project member add shop dev --as developer"):
             node.cli.run(*words.split()).check_returncode()
         for user, policy in ("dev", READ), ("owner", READ + REVOKE):
-            role, = json.loads(node.cli.run("user", "get", user, "-o", "json").stdout)["roles"]
+            role = "database-" + user
+            node.cli.run("role", "add", role).check_returncode()
+            node.cli.run("user", "grant-role", user, role).check_returncode()
             write("POST", "/v1/sys/policies/acl/" + role, dict(policy=policy))
         node.cli.run("auth", "enable").check_returncode()
         yield Team(node, database)

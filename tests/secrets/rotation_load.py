@@ -144,6 +144,11 @@ def rotate_with_one_paused(shop, applications, seconds):
         waiting_for = shop.root.get(ROTATION)["waiting_for"]
         assert any("go-1" in x for x in waiting_for), waiting_for
 
+    for member in shop.cluster.members.values():
+        member.stop()
+        member.args[member.args.index("--deliveries-keep-ms") + 1] = str((2 * seconds + 60) * 1000)
+        member.start().wait_ready()
+    applications.wait_for_logins()
     paused = applications.processes["go-1"]
     paused.send_signal(signal.SIGSTOP)
     old, count = shop.rotate()
@@ -162,7 +167,9 @@ def rotate_with_one_paused(shop, applications, seconds):
 def on_confman(database, options):
     with ExitStack() as stack:
         key = make_key(stack.enter_context(tempfile.TemporaryDirectory()))
+        # Each restart of a member holds the retirement for --deliveries-keep-ms.
         cluster = stack.enter_context(Cluster(3, args=["--seal-key-file", key, "--bcrypt-cost", "4",
+                                                       "--deliveries-keep-ms", "15000",
                                                        "--auth-token-ttl", "7200"]))
         shop = Shop(cluster, database)
         applications = stack.enter_context(closing(

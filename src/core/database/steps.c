@@ -35,7 +35,7 @@ static bool is_resuming(const struct rotation *r, const struct rotation_facts *f
 }
 
 /* A password is replaced in the record only when no job that sets it can still run. After a restore
- * the secret is withheld, and nothing is known about the original's jobs, so waiting cannot help. */
+ * the secret is withheld, so nothing waits; the next check finds what a late job has changed. */
 static bool is_quiet(const struct rotation *r, const struct rotation_facts *f,
                      const struct rotation_memory *m)
 {

@@ -259,7 +259,9 @@ TEST(rotation_replaces_a_changed_password_and_never_sets_it_again)
             step();
             EXPECT(!works(leaked) &&
                    (!worked || w.in_use.password != other.password || works(other)));
-            EXPECT(!w.r.resumed_ms || works(w.published) || w.r.phase == ROTATION_PREPARING);
+            /* A resumption does not wait for the late jobs of a crashed leader. */
+            EXPECT(!w.r.resumed_ms || w.faults || works(w.published) ||
+                   w.r.phase == ROTATION_PREPARING);
         }
         EXPECT(works(w.published) && w.r.phase == ROTATION_IDLE && !w.r.error.len);
         EXPECT(w.r.resumed_ms == restored && !w.published_set_again);

@@ -16,14 +16,17 @@ struct addresses {
 /* Returns the last value of a libpq parameter in "a=1&b=2" or "a=1 b='2'", or else `otherwise`. */
 static struct span find_parameter(struct span text, const char *name, struct span otherwise)
 {
-    bool found = false;
+    struct span key = SPAN_NONE, word = SPAN_NONE;
     for (size_t at = 0, end = 0; at < text.len; at = ++end) {
         while (end < text.len && !strchr("&= '", text.data[end]))
             end++;
-        struct span word = span_of(text.data + at, end - at);
-        if (word.len && found)
-            otherwise = word;
-        found = word.len ? !found && span_is(word, name) : found;
+        word = end > at ? span_of(text.data + at, end - at) : word;
+        if (end < text.len && text.data[end] == '=') {
+            key = word;
+        } else if (end > at) {
+            otherwise = span_is(key, name) ? word : otherwise;
+            key = SPAN_NONE;
+        }
     }
     return otherwise;
 }

@@ -3,6 +3,7 @@
 #include "base/text.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "cli/request.h"
@@ -163,18 +164,32 @@ static int run_get_lease(const struct options *o, struct arena *arena)
     return status;
 }
 
-static int prepare_revocation(const struct options *o, struct cli_request *r)
+/* Vault's API has no dry run, so one ends here. */
+static int check_lease(const struct options *o, bool is_prefix)
 {
     json_t *lease;
-    bool is_prefix = option_flag(o, "prefix");
     int status = find_lease(o, is_prefix, &lease);
     json_decref(lease);
+    return status == EXIT_DONE && dry_run_is_active()
+               ? dry_run_print("permissions, and the database's answer")
+               : status;
+}
+
+static int prepare_renewal(const struct options *o, struct cli_request *r)
+{
+    (void)r;
+    return check_lease(o, false);
+}
+
+static int prepare_revocation(const struct options *o, struct cli_request *r)
+{
+    bool is_prefix = option_flag(o, "prefix");
     if (is_prefix || option_flag(o, "force")) {
         buf_reset(&r->path);
         buf_format(&r->path, LEASES "revoke-%s/", option_flag(o, "force") ? "force" : "prefix");
         path_add(&r->path, o->args[2], "/");
     }
-    return status;
+    return check_lease(o, is_prefix);
 }
 
 static const struct cli_option opt_lease_ttl = {
@@ -233,9 +248,9 @@ static const struct cli_verb database_verbs[] = {
       .print = print_leases, .text = "list the leases of dynamic accounts that you may revoke" },
     { "lease get ID", VERB_READS, run_get_lease, .text = "show a lease" },
     { "lease renew ID", VERB_WRITES, .method = "POST", .path = LEASES "renew/$2*",
-      .body = "{increment=--ttl}", .says = "the lease expires in {lease_duration} seconds",
-      .patient = true, .text = "extend a lease", .options = { &opt_lease_ttl },
-      .would = "renew lease $2" },
+      .body = "{increment=--ttl}", .prepare = prepare_renewal,
+      .says = "the lease expires in {lease_duration} seconds", .patient = true,
+      .text = "extend a lease", .options = { &opt_lease_ttl }, .would = "renew lease $2" },
     { "lease revoke ID", VERB_DESTROYS, .method = "POST", .path = LEASES "revoke/$2*",
       .prepare = prepare_revocation, .says = "OK", .patient = true,
       .text = "end a lease, and wait until its account is dropped",
