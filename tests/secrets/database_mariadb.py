@@ -37,6 +37,8 @@ class MariaDBTest(jobs.DriverCase):
                 for count in 2, 3, 4:
                     wait_until(lambda: node.rest.get("rotations/" + path)["state"] == "idle", 60,
                                "the old password is retired")
+                    if (path, count) == ("two", 3):
+                        node.rest.post("rotations/two?action=confirm", {})
                     done = node.rest.post(f"rotations/{path}?action=rotate", {})
                     self.assertEqual((done["rotations"], done.get("error")), (count, None))
                     login = node.rest.get("secrets/" + path)["data"]

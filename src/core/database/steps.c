@@ -165,6 +165,7 @@ static void follow(const struct rotation *r, const struct rotation_facts *f,
     bool asked = r->phase == ROTATION_WAITING && (r->requested || r->confirmed);
     if (idle != m->idle_stamp) {
         bool is_new = m->is_spent;
+        m->sessions = SESSIONS_OPEN;
         /* A database with a password history would refuse the same password a second time. */
         m->progress = m->was_set_before =
             !is_new && r->phase == ROTATION_PREPARING && r->count && rotation_has_two_accounts(r);

@@ -442,6 +442,12 @@ static enum err confirm(struct database_call *c, struct rotation r)
     struct txn t = { .arena = &c->node->turn };
     if (!rotation_has_two_accounts(&r) || r.phase == ROTATION_PREPARING)
         return commit(c, &t, "no old password waits to be retired");
+    /* A database with a password history would refuse the same password a second time. */
+    enum err e = r.phase == ROTATION_IDLE
+                     ? database_encrypt_new_password(c->node, r.database, &r.passwords[!r.active])
+                     : ERR_OK;
+    if (e != ERR_OK)
+        return e;
     c->awaited_count = r.count;
     r.phase = r.phase == ROTATION_IDLE ? ROTATION_RETIRING : r.phase;
     r.confirmed = true;
@@ -450,9 +456,10 @@ static enum err confirm(struct database_call *c, struct rotation r)
     return commit(c, &t, NULL);
 }
 
+/* The repair of the active account publishes a password too, but leaves the confirmation open. */
 static bool is_retired(const struct database_call *c, const struct rotation *r)
 {
-    return r->count > c->awaited_count || r->phase == ROTATION_IDLE ||
+    return (r->count > c->awaited_count && !r->confirmed) || r->phase == ROTATION_IDLE ||
            r->phase == ROTATION_PREPARING;
 }
 
