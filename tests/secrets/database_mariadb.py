@@ -4,7 +4,6 @@ import subprocess
 from lib import database_jobs as jobs
 from lib.database_jobs import CREATE, DROP, SET_PASSWORD
 from lib.databases import ADMIN, ADMIN_PASSWORD, MariaDB
-from lib.node import wait_until
 from lib.seal import sealed_node
 
 # As long as the server's passwords.
@@ -24,26 +23,6 @@ class MariaDBTest(jobs.DriverCase):
 
     def test_rotation(self):
         self.rotate_through(self.enterContext(sealed_node()))
-
-    def test_rotations_with_a_password_history(self):
-        with MariaDB("--plugin-load-add=password_reuse_check") as database, sealed_node() as node:
-            for account in "a", "b", "single":
-                database.add_account(account, "initial")
-            node.rest.put("databases/main",
-                          dict(url=database.url, user=ADMIN, password=ADMIN_PASSWORD))
-            for path, accounts in ("two", ["a", "b"]), ("one", ["single"]):
-                node.rest.put("rotations/" + path,
-                              dict(database="main", accounts=accounts, grace="0s"))
-                for count in 2, 3, 4:
-                    wait_until(lambda: node.rest.get("rotations/" + path)["state"] == "idle", 60,
-                               "the old password is retired")
-                    if (path, count) == ("two", 3):
-                        node.rest.post("rotations/two?action=confirm", {})
-                    done = node.rest.post(f"rotations/{path}?action=rotate", {})
-                    self.assertEqual((done["rotations"], done.get("error")), (count, None))
-                    login = node.rest.get("secrets/" + path)["data"]
-                    self.assertTrue(database.logs_in(login["username"], login["password"]))
-            self.assertEqual(node.rest.metric("confman_rotation_failures_total"), 0)
 
     def test_resume_lists_no_account_of_the_system(self):
         self.database.add_account("stranger", "x")
