@@ -136,11 +136,16 @@ static struct rotation_step finish_retirement(const struct rotation *r, struct r
     return enter(r, ROTATION_STORE, ROTATION_IDLE);
 }
 
+static bool is_due(const struct rotation *r, const struct rotation_facts *f,
+                   const struct rotation_memory *m)
+{
+    return r->requested || m->repair || (r->period_ms && has_passed(r, f, r->period_ms));
+}
+
 static struct rotation_step advance(const struct rotation *r, const struct rotation_facts *f,
                                     struct rotation_memory *m)
 {
-    bool quiet = is_quiet(r, f, m);
-    bool due = r->requested || m->repair || (r->period_ms && has_passed(r, f, r->period_ms));
+    bool quiet = is_quiet(r, f, m), due = is_due(r, f, m);
     bool unused = r->confirmed || (f->proven && has_passed(r, f, r->grace_ms));
     if (m->is_spent && (r->phase == ROTATION_PREPARING || r->phase == ROTATION_RETIRING))
         return (struct rotation_step){ quiet ? ROTATION_CREATE : ROTATION_NOTHING, !r->active, *r };

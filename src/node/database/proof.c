@@ -111,7 +111,7 @@ static bool write_answer(struct node *n, const struct proofs *p, struct span nam
         return false;
     int64_t uptime_ms = loop_now_ms(n->loop) - p->started_ms;
     bool restarted = loop_wall_ms(n->loop) - uptime_ms > s->created_ms;
-    /* Its list of disconnected instances was lost, so it waits as long as it would have for them. */
+    /* It has lost its disconnected instances, so it waits as long as it would have for them. */
     if (restarted && (uptime_ms < n->params.deliveries_keep_ms || uptime_ms < RECONNECT_MS)) {
         *forgetful = true;
         add_member(n, span_text(n->params.name), HOLDER_STARTING, out);

@@ -62,7 +62,7 @@ struct span secrets_find_referenced(struct node *n, struct span prefix);
 
 /* ---- rotated.c: secrets that hold the login of a database ---- */
 
-/* True if the rotation's password comes from a backup and has not been checked yet. Clients may have
+/* True if the rotation's password comes from a backup and is not checked yet. Clients may have
  * a later one that works, so they get ERR_ROTATION_PAUSED and keep it. */
 bool secrets_withholds_login(const struct node *n, const struct rotation *r);
 /* Gets the field "username". Returns false if the secret exists but has no such field. */
