@@ -47,7 +47,7 @@ module.exports = {
     await close(page);
   },
 
-  async lease_is_renewed_and_revoked() {
+  async rotation_server_has_a_lease_that_is_renewed_and_revoked() {
     const base = process.env.PAGE_ROTATION;
     const get = async (path) => (await fetch(`${base}/v1/vault/${path}`)).json();
     const { lease_id: id, data } = await get("database/creds/reader");
