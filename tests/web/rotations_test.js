@@ -54,8 +54,7 @@ module.exports = {
     const find = async () => (await get(`sys/leases/accounts/${id}`)).data.leases[0];
     const before = await find();
     const page = await open("#/secrets", {}, base);
-    await page.hit("More");
-    await page.getByRole("menuitem", { name: "Database leases" }).click();
+    await page.menu("More", "Database leases");
     await inspectEveryLook(page, "leases", "database/creds/reader");
     await page.hit(`Renew ${data.username}`);
     await page.enter("Duration", "5h");
