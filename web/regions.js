@@ -266,9 +266,12 @@ const failoverPlan = (plan) => [
   plan.at_risk.map((/** @type {any} */ r) =>
     banner(
       "warn",
-      `May be lost: what ${r.region} has written in the last ${duration(r.silent_ms)}, and ` +
-        `${plural(r.behind, "earlier write")}. If it returns, they take effect, unless they ` +
-        "conflict: see Recover.",
+      (r.silent_ms === undefined
+        ? `May be lost: the last writes of ${r.region}, for an unknown time. This member has ` +
+          "not heard from it since it started."
+        : `May be lost: what ${r.region} has written in the last ${duration(r.silent_ms)}, and ` +
+          `${plural(r.behind, "earlier write")}.`) +
+        " If it returns, they take effect, unless they conflict: see Recover.",
     ),
   ),
   plan.not_shared.map((/** @type {string} */ prefix) =>
@@ -320,6 +323,13 @@ const recoveryReport = (done) => [
   done.drafts.map((/** @type {any} */ d) =>
     h("a", { href: `#/drafts?id=${d.id}` }, `Draft ${d.id} in ${d.environment}: ${d.title}`),
   ),
+  (done.applied ?? []).map((/** @type {any} */ e) =>
+    hint(
+      `Applied: ${e.changes.map((/** @type {any} */ c) => `${c.kind} ${c.name}`).join(", ")}` +
+        `${e.more ? ` and ${e.more} more` : ""}, written ${clock(e.written_at, true)}.`,
+    ),
+  ),
+  done.dropped_keys.map((/** @type {any} */ x) => hint(`Dropped: ${x.key}: ${x.why}.`)),
   done.refused.map((/** @type {any} */ x) => hint(`${x.key}: ${x.why}`)),
   done.unreachable.map((/** @type {string} */ x) =>
     banner("warn", `No answer from ${x}. Recover again when it is up or removed.`),
@@ -368,12 +378,15 @@ const valueOf = (side) =>
 const excerpt = (side, source) =>
   h("span", {}, cut(valueOf(side).replace(/^(.{40}).+/su, "$1…")), " ", hint(source));
 
-/** @type {(c: any) => Promise<any>} */
-const review = (c) =>
+/** Shows a conflict. If the server objects to a restore, it is shown again with the objection, and
+ * can then be forced. Either way, only the value that was shown is replaced.
+ * @type {(c: any, objection?: string) => Promise<any>} */
+const review = (c, objection) =>
   dialog({
     title: `Conflict on ${c.key}`,
     wide: true,
     body: [
+      objection ? banner("warn", sentence(objection)) : null,
       c.superseded
         ? banner(
             "warn",
@@ -388,14 +401,26 @@ const review = (c) =>
       h("h3", {}, `Replaced: by ${c.lost.author} in ${c.lost.region}`),
       h("pre", {}, valueOf(c)),
     ],
-    action: "Restore",
+    action: objection ? "Restore anyway" : "Restore",
+    danger: Boolean(objection),
     submit: async () => {
-      const force = Boolean(c.superseded || c.may_undo_revocation);
-      await call("POST", `/v1/conflicts/${c.id}:restore?region=*&force=${force}`, {});
+      const force = Boolean(objection || c.superseded || c.may_undo_revocation);
+      const query = queryOf({ region: "*", force, seen: c.newest_stamp });
+      try {
+        await call("POST", `/v1/conflicts/${c.id}:restore?${query}`, {});
+      } catch (/** @type {any} */ e) {
+        if (force || e.status !== 412) throw e;
+        return { objection: e.message };
+      }
       note(`${c.key} is restored.`);
+      return true;
     },
     other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}?region=*`) },
-  });
+  }).then(async (result) =>
+    result?.objection
+      ? review(await get(`/v1/conflicts/${c.id}?region=any`), result.objection)
+      : result,
+  );
 
 /** @type {(c: any) => boolean} */
 const inReview = (c) => c.why === "expelled" || c.why === "moved";
@@ -451,7 +476,8 @@ async function restoreAll(writes) {
     }
     try {
       const force = Boolean(earlier) && !c.may_undo_revocation;
-      const query = queryOf({ region: "*", force, unchanged_since: earlier?.stamp });
+      const since = earlier ? { unchanged_since: earlier.stamp } : { seen: c.stamp };
+      const query = queryOf({ region: "*", force, ...since });
       restored.set(c.key, await call("POST", `/v1/conflicts/${c.id}:restore?${query}`, {}));
       done++;
     } catch (/** @type {any} */ e) {
@@ -463,24 +489,34 @@ async function restoreAll(writes) {
 }
 
 /** @param {string} region */
-const reviewAll = (region) =>
-  dialog({
+async function reviewAll(region) {
+  const writes = await writesInReview(region);
+  const rows = writes.map((c) => [
+    cut(c.key, "mono"),
+    excerpt(c.current, c.newest_stamp === c.stamp ? "" : "newer"),
+    excerpt(c),
+  ]);
+  return dialog({
     title: `Late writes of ${region}`,
-    body: hint(
-      `${region} made them while it was expelled or no longer the home. ` +
-        "They are restored oldest first. A key that has changed since stays in the list.",
-    ),
+    wide: true,
+    body: [
+      hint(
+        `${region} made them while it was expelled or no longer the home. ` +
+          "They are restored oldest first. A key that has a newer value stays in the list.",
+      ),
+      table("Late writes", ["Key", "Now", "Late write"], rows),
+    ],
     action: "Restore all",
-    submit: async () => restoreAll(await writesInReview(region)),
+    submit: () => restoreAll(writes),
     other: {
       action: "Discard all",
       submit: async () => {
-        const writes = await writesInReview(region);
         for (const c of writes) await call("DELETE", `/v1/conflicts/${c.id}?region=*`);
         note(`Discarded: ${writes.length}.`);
       },
     },
   });
+}
 
 /** @param {View} view */
 async function showExposure(view) {

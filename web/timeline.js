@@ -353,6 +353,8 @@ export async function timeline(view) {
         `${e.revision ? `, revision ${e.revision}` : ""}`,
       body: [
         reviewOf(e, e.by),
+        e.written_at &&
+          hint(`It arrived late from another region, which wrote it ${clock(e.written_at, true)}.`),
         e.change_log && h("p", {}, `“${e.change_log}”`),
         !e.undo && hasValue(first) && hint(undoAdvice(e)),
         changes.map((c, i) =>

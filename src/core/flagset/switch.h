@@ -6,7 +6,9 @@
  * "enabled": false, because the members and SDKs of release 0.4 refuse fields that they do not
  * know, and accept only these as a change that merely switches a flag off.
  *
- * A function that has nothing to change returns its argument. */
+ * A function that has nothing to change returns its argument. The state machine reaches
+ * flagset_switch_of and flagset_set_switch (core/region/access/stop.c), so a change of their
+ * results needs a cluster version. */
 #pragma once
 #include "base/arena.h"
 #include "base/span.h"

@@ -1,5 +1,8 @@
 #include "base/check.h"
 #include "base/crc.h"
+#include "core/arrival/arrival.h"
+#include "core/machine/restored.h"
+#include "core/region/outage.h"
 #include "core/keys/keys.h"
 #include "core/machine/long.h"
 #include "core/machine/projects.h"
@@ -612,6 +615,50 @@ static void put_rejoin_key(struct apply *a)
     CHECK(e == ERR_OK);
 }
 
+/* Its value is the id of the restored cluster that has caught up. */
+#define CAUGHT_UP_KEY SPAN("confman/failover/caught-up")
+
+bool machine_has_caught_up(const struct machine *m, uint64_t cluster)
+{
+    const struct kv_version *v = kv_get(m->kv, CAUGHT_UP_KEY, 0);
+    struct span value = v ? kv_value(v) : SPAN_NONE;
+    uint64_t stored;
+    return span_u64(&value, &stored) && stored == cluster;
+}
+
+/* True if this region was restored, and has only now got the present state from its home. */
+static bool has_just_caught_up(const struct machine *m)
+{
+    uint64_t cluster = journal_get_cluster_id(m->journal);
+    return m->restored_ms && region_cluster_id(m->region) == cluster &&
+           region_follows_other_home(m->region) && !machine_has_caught_up(m, cluster);
+}
+
+/* Adds this region's own records of an outage to the transaction of a region command, which it
+ * begins if necessary. Returns true if the transaction is open. */
+static bool record_outage(struct apply *a, bool is_open)
+{
+    struct machine *m = a->machine;
+    if (m->level < MACHINE_LEVEL_0_5)
+        return is_open;
+    /* A home gets such writes only from a former home, so they are all late. */
+    bool is_home = region_get_key_placement(m->regions, KEYS_RESERVED).may == REGION_WRITABLE;
+    if (is_open)
+        arrival_record(m->kv, a->command->now_ms, is_home ? 1 : ARRIVAL_LATE_MS, a->arena);
+    if (!has_just_caught_up(m))
+        return is_open;
+    if (!is_open)
+        begin(a);
+    struct buf cluster;
+    buf_open(&cluster, a->arena->alloc);
+    buf_u64(&cluster, journal_get_cluster_id(m->journal));
+    struct kv_put put = { .key = CAUGHT_UP_KEY, .value = arena_take(a->arena, &cluster) };
+    struct kv_put_result result;
+    enum err e = kv_put(m->kv, &put, &result);
+    CHECK(e == ERR_OK);
+    return true;
+}
+
 static enum err apply_region(struct apply *a)
 {
     if (!a->machine->region)
@@ -632,7 +679,8 @@ static enum err apply_region(struct apply *a)
     }
     if (replaced)
         put_rejoin_key(a);
-    if (joined || replaced || done.began)
+    bool is_open = joined || replaced || done.began;
+    if (done.err == ERR_OK ? record_outage(a, is_open) : is_open)
         end(a);
     a->reply->outcome = done.outcome;
     return done.err;

@@ -26,6 +26,7 @@ static struct region_features features_of(unsigned level)
         .crdt_puts_await_copy = level >= MACHINE_LEVEL_CRDT_COPIES,
         .keeps_superseded_home_moves = level >= MACHINE_LEVEL_HOME_UNDO,
         .stops = level >= MACHINE_LEVEL_0_4,
+        .whole_switch = level >= MACHINE_LEVEL_0_5,
     };
 }
 

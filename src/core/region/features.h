@@ -144,4 +144,6 @@ struct region_features {
      * - Stopping a flag, rollout or draft wins against concurrent writes (stop.c).
      * - A counter's lost total is restored as its writer's total, so it counts only once. */
     bool stops;
+    /* From cluster version 33 on, a stop keeps both fields of a flag's switch (stop.c). */
+    bool whole_switch;
 };

@@ -1,5 +1,6 @@
 /* The replication state of a region: opening and closing, per-stream state, remembered request ids,
  * and accessors. */
+#include "core/region/outage.h"
 #include "base/hash.h"
 #include "base/format.h"
 #include "core/region/quorum.h"
@@ -487,4 +488,13 @@ int64_t region_ms_to_wait_for_future_timestamp(const struct region_state *s, uin
 {
     int64_t due = region_hlc_ms(hlc) - REGION_AHEAD_MS;
     return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;
+}
+
+bool region_follows_other_home(const struct region_state *s)
+{
+    struct region_key_placement place = region_get_key_placement(s->table, REGION_OWN_RULE);
+    return place.may == REGION_ELSEWHERE && !s->table->renewing &&
+           region_find_index_by_name(state_table(s), place.home) >= 0 &&
+           !regions_local_region_is_joining_group(s->table, AUTH_GROUP) &&
+           !region_is_catching_up(s, AUTH_GROUP);
 }

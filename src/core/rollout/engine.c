@@ -245,6 +245,16 @@ static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
     return goal;
 }
 
+/* True if the wave names regions, and none of them takes part, because they are lost or removed. */
+static bool is_for_absent_regions(const struct rollout_inputs *f, const struct rollout_wave *w)
+{
+    const struct jdoc *want = jdoc_get(w->where, "region");
+    bool absent = want && f->region.len && !rollout_label_matches(want, f->region);
+    for (size_t i = 0; absent && i < f->n_regions; i++)
+        absent = !rollout_label_matches(want, f->regions[i].tally.name);
+    return absent;
+}
+
 static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
@@ -254,7 +264,8 @@ static bool open_wave(struct step_context *x)
     int64_t goal = rollout_select_next_wave_clients(p, s, x->f->census, x->arena);
     for (size_t i = 0; i < x->f->n_regions && !goal; i++)
         goal = adopt_wave(x, &x->f->regions[i]);
-    if (!goal && !s->skip)
+    /* The first wave is never passed over, because nobody has tried the values yet. */
+    if (!goal && !s->skip && !(s->n_waves && is_for_absent_regions(x->f, w)))
         return rollout_put_on_hold_for_gate(
             s, "wave", SPAN("no connected client matches the next wave"), x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);

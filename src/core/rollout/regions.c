@@ -12,7 +12,7 @@
  *
  * A region holds the rollout while it is out of space, has a wrong clock or a CORRUPT alarm, is
  * fenced, is catching up or is being removed. The bake time restarts afterwards. A drained region
- * still takes part. */
+ * still takes part. One that a failover has declared lost is left out until it is back. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/arrival/arrival.h"
 #include "core/config/change/origin.h"
 #include "core/project/project.h"
 #include "core/rollout/rollout.h"
@@ -177,6 +178,8 @@ static void copy_strings(struct timeline *t, struct timeline_change *c)
 
 static void add_change(struct timeline *t, struct timeline_change c)
 {
+    if (t->query->late && !timeline_change_was_late(&c))
+        return;
     if (t->n == TIMELINE_CHANGES_MAX) {
         t->cut = true;
         if (compare(&c, &t->items[0]) <= 0)
@@ -262,6 +265,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     c.revision = v->mod_revision;
     c.place = batched ? (struct timeline_position){ origin->at_ms, origin->revision, 0 }
                       : (struct timeline_position){ kv_updated_ms(v), v->mod_revision, 0 };
+    c.written_ms = c.place.at_ms;
+    c.place.at_ms = arrival_ms(kv, c.place.revision, c.written_ms);
     c.sub = batched ? (uint32_t)origin->seen : kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
@@ -270,7 +275,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_get_cumulative_version_number(v);
-    if (!in_time_range(t->query, kv_updated_ms(v), c.place) || !is_by(t->query, &c, kv, arena) ||
+    int64_t at_ms = arrival_ms(kv, v->mod_revision, kv_updated_ms(v));
+    if (!in_time_range(t->query, at_ms, c.place) || !is_by(t->query, &c, kv, arena) ||
         !sight->may(sight->context, kv_key(v)))
         return;
     if (batched && origin->seen++ >= TIMELINE_LISTED_MAX)
@@ -497,7 +503,7 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     bool secrets = s->row == KEYS_SECRET;
     struct secret *record = secrets ? ARENA_NEW(arena, struct secret) : NULL;
     struct secret *before = secrets ? ARENA_NEW(arena, struct secret) : NULL;
-    kv_written(kv, from, end, secrets ? INT64_MIN : query->since_ms,
+    kv_written(kv, from, end, secrets || arrival_any_is_recorded(kv) ? INT64_MIN : query->since_ms,
                secrets ? INT64_MAX : query->until_ms, arena, &page);
     for (size_t i = 0, n; i < page.n; i += n) {
         struct timeline_change c = { 0 };
@@ -554,6 +560,11 @@ const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, si
     t->n = *n;
     *cut = t->cut;
     return t->items;
+}
+
+bool timeline_change_was_late(const struct timeline_change *c)
+{
+    return c->written_ms && c->written_ms < c->place.at_ms;
 }
 
 const char *timeline_kind_name(const struct timeline_change *c)

@@ -32,6 +32,7 @@ struct timeline_position {
 
 struct timeline_change {
     struct timeline_position place; /* revision is 0 if it is no longer known */
+    int64_t written_ms;             /* of a key change; place has the time when it took effect */
     uint32_t sub;                   /* order within the revision */
     uint8_t line;        /* the kind of journal entry (enum journal_what); 0 for a key change */
     uint8_t row, action; /* for a key change: enum keys_prefix_id, enum timeline_action */
@@ -61,6 +62,7 @@ struct timeline_query {
     struct span project;
     struct span name; /* if set, only the object with this name, or the rollout with this ID */
     bool has_scope, has_by;
+    bool late;             /* only the writes of other regions that arrived late */
     struct span scope, by; /* `by` also matches the author of a published draft */
     struct span kinds;     /* names of kinds, separated by commas; empty for all */
     int64_t limit;         /* the most events to return; used by api/rest */
@@ -95,6 +97,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j);
  * be incomplete. */
 const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, size_t *n,
                                                           bool *truncated);
+bool timeline_change_was_late(const struct timeline_change *c);
 const char *timeline_kind_name(const struct timeline_change *c);   /* for example "config" */
 const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */
 

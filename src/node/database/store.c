@@ -1,4 +1,5 @@
 /* Reads the records of databases and rotations, and encrypts their passwords. */
+#include "core/machine/restored.h"
 #include "node/database/database_int.h"
 #include "base/copy_mark.h"
 #include "node/call/call.h"
@@ -115,7 +116,8 @@ void database_verify_passwords(struct node *n, struct secrets_verify_counts *cou
 
 bool database_is_paused(const struct node *n, const struct database_record *d)
 {
-    return node_was_restored_after(n, d->resumed_ms);
+    return node_was_restored_after(n, d->resumed_ms) &&
+           !machine_has_caught_up(&n->machine, n->header.cluster_id);
 }
 
 const char *database_why_inactive(struct node *n, const struct database_record *d)

@@ -175,6 +175,12 @@ static void check_remote(struct replication *r, struct remote_region *x)
                             "%s has been silent for %lld s (%s), but is reached through %s", name,
                             (long long)silent_ms / 1000, x->error[0] ? x->error : "no heartbeat",
                             via->channel.name);
+    else if (silent_ms > REGION_AWAY_MS && !x->had_contact)
+        region_alarms_raise(r, TROUBLE_AWAY, x->name,
+                            "%s has been silent for at least %lld s: this member has not heard "
+                            "from it since it started (%s)",
+                            name, (long long)silent_ms / 1000,
+                            x->error[0] ? x->error : "it may have no leader");
     else if (silent_ms > REGION_AWAY_MS)
         region_alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
                             (long long)silent_ms / 1000,

@@ -31,6 +31,8 @@ enum { REGION_NEVER_MS = INT32_MAX };
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
+/* True if the region has been silent since before a failover, which went ahead without it. */
+bool region_is_declared_lost(const struct node *n, const struct region_info *region);
 /* Returns how long the named region has been refusing writes to its service catalog. A region
  * refuses such writes while it is joining, is drained with REGION_DRAIN_ALL, or has a wrong clock.
  *
@@ -248,6 +250,7 @@ struct region_alarm {
 struct region_overview {
     struct span name;
     bool self, connected;
+    bool heard; /* since this member started; if not, `silent_ms` is only a lower bound */
     struct region_health_status standing;
     const char *state; /* up, away, joining, recovering, draining, expelled, proposed */
     const char *error; /* why the last connection failed, or "" */

@@ -39,7 +39,7 @@ static struct region_overview overview(const struct replication *r, struct span 
     o.standing = region_health_status(r->n, name);
     if (span_equal(name, region_own_name(r))) {
         bool left = regions_local_region_removal_reason(r->n->machine.regions) == REGION_END_LEFT;
-        o.self = o.connected = true;
+        o.self = o.connected = o.heard = true;
         o.state = left ? "left" : state_name(r->state);
         o.epoch = t ? t->epoch : 0;
         return o;
@@ -52,6 +52,7 @@ static struct region_overview overview(const struct replication *r, struct span 
     else if (remote_region_is_alive(r, x))
         o.state = state_name(x->state);
     o.connected = x->channel.up;
+    o.heard = x->had_contact;
     o.error = arena_text(arena, span_text(x->error));
     o.silent_ms = region_ms_since_heartbeat(r->n, name);
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);

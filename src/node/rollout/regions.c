@@ -19,6 +19,9 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
         if (span_equal(name, regions_local_name(n->machine.regions)))
             continue;
         all[count] = rollout_region_report_load(n->machine.kv, name, id, 0, arena);
+        /* A gate that has failed there still counts. */
+        if (all[count].verdict != ROLLOUT_BREAKS && region_is_declared_lost(n, &t->regions[i]))
+            continue;
         all[count].blocked = region_explain_blocked_reports(n, name, all[count].survives_drain);
         all[count++].silent = region_ms_since_heartbeat(n, name) > REGION_AWAY_MS ||
                               region_staleness_ms(n, name, group) > REPORTS_STALE_MS;

@@ -10,6 +10,7 @@
 #include "core/flagset/switch.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
+#include "core/region/outage.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
 #include "node/mesh/mesh.h"
@@ -185,6 +186,34 @@ static void write_summary(struct call *call, struct jsonw *w, struct span key, s
     buf_close(&text);
 }
 
+/* True if all that the losing write did was to switch a flag off, and the flag is off. Only the new
+ * home can tell, because it has the flag as it was before the old home's lost writes. */
+static bool is_switch_in_effect(struct call *call, const struct region_conflict *c)
+{
+    enum { SEARCHED = 100 };
+    const struct machine *m = &call->node->machine;
+    const struct kv_version *v[SEARCHED];
+    if (c->space != REGION_KEY || !span_starts(c->key, keys_prefix(KEYS_FLAG)) ||
+        !span_is(c->why, "moved") || !replica_is_in_config_home_region(call->node) ||
+        !span_equal(c->won.region, regions_local_name(m->regions)))
+        return false;
+    size_t n = kv_versions(m->kv, c->key, 0, v, SEARCHED), base = 0;
+    while (base < n && kv_updated_ms(v[base]) >= region_home_moved_ms(m->regions, KEYS_RESERVED))
+        base++;
+    return base < n && flagset_switch_of(kv_value(v[0]), &call->arena) != FLAG_IS_ON &&
+           flagset_change_is_kill_switch(kv_value(v[base]), c->value, &call->arena);
+}
+
+static void write_stamps(struct call *call, struct jsonw *w, const struct region_conflict *c)
+{
+    unsigned long long lost = c->lost.hlc;
+    unsigned long long now =
+        region_get_key_replication_metadata(call->node->machine.region, c->key).hlc;
+    jsonw_put_string(w, "stamp", arena_format(&call->arena, "%llu", lost));
+    jsonw_put_string(w, "newest_stamp",
+                     arena_format(&call->arena, "%llu", now > lost ? now : lost));
+}
+
 static void write_conflict(struct call *call, struct jsonw *w, const struct conflict *x)
 {
     static const char *const spaces[REGION_SPACES] = { "key", "user", "role" };
@@ -204,6 +233,9 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     if (region_conflict_is_internal(call->node->machine.kv, c, &call->arena))
         jsonw_put_bool(w, "internal", true);
+    if (is_switch_in_effect(call, c))
+        jsonw_put_bool(w, "in_effect", true);
+    write_stamps(call, w, c);
     if (region_restore_may_unrevoke(c))
         jsonw_put_bool(w, "may_undo_revocation", true);
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
@@ -629,25 +661,88 @@ static void on_keys_awaited(struct routing_call_state *x)
                          "confman/seal first. Without any root key, run confman secret rotate");
 }
 
+/* Returns the key under which the value that the restore replaces has yet to be kept, or an empty
+ * span. Configs and flags have their history, merged values lose nothing, and what an earlier
+ * restore of the same key wrote was replaced by its own author. */
+static struct span find_unkept_value(struct call *call, const struct region_conflict *c,
+                                     struct span *record)
+{
+    const struct machine *m = &call->node->machine;
+    const struct kv_version *now = kv_get(m->kv, c->key, 0);
+    const struct region_table *t = regions_current_table(m->regions);
+    const struct region_prefix_rule *rule =
+        t ? region_get_prefix_rule(t, region_get_key_placement(m->regions, c->key).rule) : NULL;
+    if (!t || !now || call->rest->regions->unchanged_since || (rule && rule->type) ||
+        (keys_is_reserved(c->key) && !span_starts(c->key, keys_prefix(KEYS_SECRET))) ||
+        (!c->lost.deleted && span_equal(kv_value(now), c->value)))
+        return SPAN_NONE;
+    struct span key = region_conflict_of_present_value(
+        m->region, c->key, loop_wall_ms(call->node->loop), &call->arena, record);
+    return kv_get(m->kv, key, 0) ? SPAN_NONE : key;
+}
+
+static void on_kept(struct call_request *request, const struct reply *reply)
+{
+    const struct conflict *c = request->context;
+    (void)reply;
+    call_detach_request_without_response(request);
+    restore(request->call, &c->of);
+}
+
+static void run_keep(struct call_request *request)
+{
+    const struct conflict *c = request->context;
+    struct txn t = { .arena = &request->call->arena };
+    struct kv_put put = { 0 };
+    put.key = find_unkept_value(request->call, &c->of, &put.value);
+    if (!put.key.len) {
+        on_kept(request, NULL);
+        return;
+    }
+    t.ops[t.n_ops++] = (struct kv_op){ .type = KV_OP_PUT, .put = put };
+    struct request r = txn_to_request(&t, true);
+    call_commit(request, &r);
+}
+
+/* The caller may not write conflicts, so the server keeps the present value in a write of its own.
+ * The restore then starts again, and finds that record unless the key has changed meanwhile. */
+static void keep_and_write_loser(struct call *call)
+{
+    static const struct call_ops ops = { .describe = authorize_discard,
+                                         .run = run_keep,
+                                         .committed = on_kept };
+    struct conflict *c = (struct conflict *)call->work;
+    struct span record;
+    if (!find_unkept_value(call, &c->of, &record).len) {
+        write_loser(call, &c->of);
+        return;
+    }
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){
+        .ops = &ops, .context = c, .consistency = CALL_STRICT, .writes = true, .keeps_author = true
+    };
+    call_submit(call, request);
+}
+
 static void write_loser_when_decryptable(struct routing_call_state *x)
 {
     if (has_encryption_keys(x))
-        write_loser(x->call, &x->restoring->of);
+        keep_and_write_loser(x->call);
     else if (!seal_is_unsealed(x->call->node))
         call_end(x->call, ERR_SEALED);
     else
         routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
 }
 
-/* True if the value was replaced or deleted after the timestamp in ?unchanged_since=.
+/* True if the value was replaced or deleted after the timestamp `stamp`, unless that is 0.
  *
  * The last write may be only the server's re-encryption of a secret. That is no change in itself,
  * but it can hide an earlier change by a user. So a re-encryption counts as a change only if
  * restoring the conflict would undo a version of the secret. */
-static bool changed_since_earlier_restore(struct call *call, const struct region_conflict *c)
+static bool changed_since(struct call *call, const struct region_conflict *c, int64_t stamp)
 {
     const struct machine *m = &call->node->machine;
-    uint64_t since = (uint64_t)call->rest->regions->unchanged_since;
+    uint64_t since = (uint64_t)stamp;
     struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
     if (!since || now.hlc <= since || takes_operations(m->regions, c->key))
         return false;
@@ -657,11 +752,20 @@ static bool changed_since_earlier_restore(struct call *call, const struct region
     return !reencrypted || secret_restore_objection(call, c);
 }
 
+static const char *explain_unseen_write(struct call *call, const struct region_conflict *c)
+{
+    if (changed_since(call, c, call->rest->regions->unchanged_since))
+        return "the key has changed since its earlier conflict was restored";
+    return changed_since(call, c, call->rest->regions->seen)
+               ? "the key has a newer value; look at it, and then restore this conflict by its ID"
+               : NULL;
+}
+
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
     struct span writer = remote_writer(call->node, c->key);
-    const char *refusal = restore_refusal(call, c);
+    const char *refusal = restore_refusal(call, c), *outdated = explain_unseen_write(call, c);
     const char *objection = call->rest->regions->force ? NULL
                             : is_mount_record(c)       ? mount_restore_objection(call, c)
                                                        : secret_restore_objection(call, c);
@@ -702,9 +806,8 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION, refusal);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
-    } else if (changed_since_earlier_restore(call, c)) {
-        call_refuse_http(call, ERR_PRECONDITION,
-                         "the key has changed since its earlier conflict was restored");
+    } else if (outdated) {
+        call_refuse_http(call, ERR_PRECONDITION, outdated);
     } else if (objection) {
         call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {

@@ -101,7 +101,8 @@ static void write_risks(struct call *call, struct jsonw *w, const struct failove
         jsonw_object(w);
         jsonw_put_text(w, "region", r->name);
         jsonw_put_number(w, "behind", (int64_t)r->behind);
-        jsonw_put_number(w, "silent_ms", r->silent_ms);
+        if (r->heard)
+            jsonw_put_number(w, "silent_ms", r->silent_ms);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

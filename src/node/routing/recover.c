@@ -5,6 +5,8 @@
  * permissions, guards and the audit log apply. No state is kept: a conflict is deleted only after
  * its write is safe elsewhere, and the next run starts from the conflicts that remain. */
 #include "base/format.h"
+#include "core/keys/keys.h"
+#include "core/region/outage.h"
 #include "node/routing/recover.h"
 
 /* How long a region that is away gets to reconnect before it is left out. */
@@ -47,6 +49,24 @@ static void write_removed(struct jsonw *w, const struct region_table *t)
     jsonw_array_end(w);
 }
 
+static void write_applied_and_dropped(struct jsonw *w, const struct recovery *r)
+{
+    if (r->applied) {
+        jsonw_name(w, "applied");
+        config_write_jdoc_as_json(w, r->applied);
+    }
+    jsonw_put_array(w, "dropped_keys");
+    for (const struct lost_write *x = r->writes; x < r->writes + r->n_writes; x++) {
+        if (x->fate != RECOVER_DROP || !x->dropped_as)
+            continue;
+        jsonw_object(w);
+        jsonw_put_text(w, "key", x->key);
+        jsonw_put_string(w, "why", x->dropped_as);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 static void respond(struct call *call, const struct recovery *r)
 {
     struct json_response a;
@@ -61,6 +81,7 @@ static void respond(struct call *call, const struct recovery *r)
     jsonw_put_number(w, "added", (int64_t)counts[RECOVER_ADD]);
     jsonw_put_number(w, "drafted", (int64_t)(counts[RECOVER_DRAFT] + counts[RECOVER_DRAFTED]));
     jsonw_put_number(w, "left", (int64_t)counts[RECOVER_LEAVE]);
+    write_applied_and_dropped(w, r);
     jsonw_put_array(w, "drafts");
     for (size_t i = 0; i < r->n_drafts; i++) {
         jsonw_object(w);
@@ -177,6 +198,17 @@ static void propose_next(struct call *call, struct recovery *r)
 
 static void on_page(struct routing_call_state *x);
 
+static void on_late_writes(struct routing_call_state *x)
+{
+    struct recovery *r = recovery_of(x);
+    r->applied = forward_step_succeeded(x) ? array_of(answer_of(x), "items") : NULL;
+    recovery_plan(r, &x->call->node->machine, &x->call->arena);
+    if (x->call->rest->regions->dry_run)
+        respond(x->call, r);
+    else
+        propose_next(x->call, r);
+}
+
 static void list_next(struct call *call, struct recovery *r, struct span page_token)
 {
     while (r->at < r->n_regions && r->away >> r->at & 1)
@@ -189,11 +221,13 @@ static void list_next(struct call *call, struct recovery *r, struct span page_to
         return;
     }
     r->at = 0;
-    recovery_plan(r, &call->node->machine, &call->arena);
-    if (call->rest->regions->dry_run)
-        respond(call, r);
-    else
-        propose_next(call, r);
+    const struct regions *regions = call->node->machine.regions;
+    forward_step(call,
+                 arena_copy(&call->arena, region_get_key_placement(regions, KEYS_RESERVED).home),
+                 "GET",
+                 arena_format(&call->arena, "/v1/timeline?late=true&limit=500&since=%lld",
+                              (long long)region_home_moved_ms(regions, KEYS_RESERVED)),
+                 SPAN_NONE, on_late_writes);
 }
 
 static void on_page(struct routing_call_state *x)

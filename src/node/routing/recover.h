@@ -23,6 +23,8 @@ struct lost_write {
     enum lost_write_fate fate;
     struct span reason;                 /* its change log message, if that was lost with it */
     const struct lost_write *reason_of; /* if it is such a message: the write that it explains */
+    bool in_effect;                     /* some region lists it so */
+    const char *dropped_as;             /* why a user's write is dropped */
     bool alone;                         /* it gets a draft of its own */
     struct span refusal;                /* why it could not be drafted or added */
 };
@@ -48,6 +50,7 @@ struct recovery {
     size_t n_batch;
     const struct jdoc **drafts; /* the responses to the proposals */
     size_t n_drafts;
+    const struct jdoc *applied; /* the home's timeline of late writes, or NULL */
 };
 
 /* Merges r->pages into r->writes, and decides the fate of each. */

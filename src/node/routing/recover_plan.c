@@ -60,11 +60,13 @@ static void merge_pages(struct recovery *r, struct arena *arena)
                                                   .key = jdoc_get_text(&p->items->items[i], "key"),
                                                   .holders = UINT32_C(1) << p->region };
     qsort(r->writes, n, sizeof(*r->writes), compare_keys);
-    for (size_t i = 0; i < n; i++)
-        if (r->n_writes && span_equal(r->writes[r->n_writes - 1].id, r->writes[i].id))
-            r->writes[r->n_writes - 1].holders |= r->writes[i].holders;
-        else
-            r->writes[r->n_writes++] = r->writes[i];
+    for (size_t i = 0; i < n; i++) {
+        struct lost_write w = r->writes[i];
+        if (!r->n_writes || !span_equal(r->writes[r->n_writes - 1].id, w.id))
+            r->writes[r->n_writes++] = w;
+        r->writes[r->n_writes - 1].holders |= w.holders;
+        r->writes[r->n_writes - 1].in_effect |= jdoc_get_bool(w.conflict, "in_effect");
+    }
 }
 
 /* Returns the lost value. As in a restore, a flag that is switched off now stays off. */
@@ -117,8 +119,14 @@ static enum lost_write_fate fate_of_bounded(const struct recovery *r, const stru
     return RECOVER_LEAVE;
 }
 
+static enum lost_write_fate drop(struct lost_write *w, const char *why)
+{
+    w->dropped_as = why;
+    return RECOVER_DROP;
+}
+
 static enum lost_write_fate fate_of(const struct recovery *r, const struct machine *m,
-                                    const struct lost_write *w)
+                                    struct lost_write *w)
 {
     const struct region_table *t = regions_current_table(m->regions);
     const struct region_prefix_rule *rule =
@@ -137,8 +145,8 @@ static enum lost_write_fate fate_of(const struct recovery *r, const struct machi
     for (const struct lost_write *later = w + 1;
          later < r->writes + r->n_writes && span_equal(later->key, w->key); later++)
         if (span_equal(loser(later, "region"), loser(w, "region")))
-            return RECOVER_DROP;
-    return is_in_effect(w) ? RECOVER_DROP : RECOVER_DRAFT;
+            return drop(w, "the same region wrote it again");
+    return w->in_effect || is_in_effect(w) ? drop(w, "it is in effect") : RECOVER_DRAFT;
 }
 
 /* A conflict's ID starts with the timestamp of its write. */

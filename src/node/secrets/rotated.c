@@ -1,5 +1,6 @@
 /* The secrets whose fields "username" and "password" a rotation writes (node/database). */
 #include "core/database/database.h"
+#include "core/machine/restored.h"
 #include "node/secrets/secret_int.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -27,7 +28,8 @@ bool secrets_withholds_login(const struct node *n, const struct rotation *r)
 {
     return node_was_restored_after(n, r->resumed_ms) &&
            node_was_restored_after(n, r->published_ms) && !node_is_copy(n) &&
-           replica_is_in_config_home_region(n);
+           replica_is_in_config_home_region(n) &&
+           !machine_has_caught_up(&n->machine, n->header.cluster_id);
 }
 
 bool secrets_is_withheld(struct node *n, const struct secret_ask *a)

@@ -158,6 +158,8 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
     if (span_is(name, "unchanged_since") && a->verb == REGIONS_RESTORE)
         return parse_number(r, value, INT64_MAX, &a->unchanged_since,
                             "unchanged_since must be the stamp that an earlier restore returned");
+    if (span_is(name, "seen") && a->verb == REGIONS_RESTORE)
+        return parse_number(r, value, INT64_MAX, &a->seen, "seen must be a stamp of the conflict");
     if (span_is(name, "dry_run") && (a->verb == REGIONS_ADD || a->verb >= REGIONS_FAILOVER)) {
         *r->detail = "dry_run must be true or false";
         return query_parse_bool(value, &a->dry_run);

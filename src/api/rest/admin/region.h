@@ -75,6 +75,7 @@ struct region_rest_request {
      * restore of a conflict returned. This restore is refused if the key has changed since that
      * time. */
     int64_t unchanged_since;
+    int64_t seen; /* the same for the newest write that the caller has seen, or 0 */
     int64_t limit, wait_ms, drill_s, failover_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field

@@ -82,6 +82,10 @@ static enum err parse_query_param(void *context, struct span name, struct span v
         return parse_count(a, value, EVENTS_MAX, &q->limit, "limit must be a number from 1 to 500");
     if (span_is(name, "before"))
         return parse_before(a, value);
+    if (span_is(name, "late")) {
+        *a->detail = "late must be true or false";
+        return query_parse_bool(value, &q->late);
+    }
     if (span_is(name, "kind")) {
         *a->detail =
             "kind must be one or more of these, with commas between: config, flag, "
@@ -94,7 +98,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
                    : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
-                 "name project environment by kind limit before";
+                 "name project environment by kind late limit before";
     if (span_is(name, "prefix")) {
         q->prefix = value;
     } else if (span_is(name, "name")) {
@@ -195,6 +199,8 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     size_t total = batched ? c->origin->seen : n;
     jsonw_object(w);
     jsonw_put_time(w, "time", c->place.at_ms);
+    if (timeline_change_was_late(c))
+        jsonw_put_time(w, "written_at", c->written_ms);
     jsonw_put_number_if_set(w, "revision", c->place.revision);
     jsonw_put_text_if_set(w, "by", c->by);
     jsonw_put_text_if_set(w, "change_log", c->why);

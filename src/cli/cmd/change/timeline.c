@@ -218,6 +218,12 @@ static void add_event(struct table *t, const json_t *e)
         buf_format(begin_detail(t), "and %lld more", jsonr_get_integer(e, "more"));
         end_detail(t);
     }
+    if (json_object_get(e, "written_at")) {
+        struct buf *out = begin_detail(t);
+        buf_text(out, "arrived late from another region; written at ");
+        append_time(jsonr_get_string(e, "written_at"), out);
+        end_detail(t);
+    }
     add_review_and_reason(t, e);
     if (large || json_object_get(e, "batch"))
         add_undo_advice(t, e);

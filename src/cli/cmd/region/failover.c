@@ -68,9 +68,15 @@ static void print_plan(const json_t *a)
 {
     print_each(a, "down", "down: {name}\n");
     print_each(a, "moves", "moves: {prefix} from {from}\n");
-    print_each(a, "at_risk",
-               "may be lost: what {region} has written in the last {silent_ms} ms, and {behind} "
-               "earlier transactions\n");
+    for (size_t i = 0; i < count(a, "at_risk"); i++) {
+        const json_t *risk = json_array_get(json_object_get(a, "at_risk"), i);
+        print_template(json_object_get(risk, "silent_ms")
+                           ? "may be lost: what {region} has written in the last {silent_ms} ms, "
+                             "and {behind} earlier transactions\n"
+                           : "may be lost: the last writes of {region}, for an unknown time; this "
+                             "member has not heard from it since it started\n",
+                       risk);
+    }
     if (count(a, "at_risk"))
         puts("  If it returns, those writes take effect, unless they conflict: see confman region "
              "recover.");
@@ -120,6 +126,29 @@ int region_run_failover(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* Prints the old home's writes that took effect without a conflict, oldest first. */
+static void print_applied(const json_t *events)
+{
+    for (size_t i = json_array_size(events); i-- > 0;) {
+        const json_t *event = json_array_get(events, i), *change;
+        size_t k;
+        json_array_foreach(json_object_get(event, "changes"), k, change)
+        {
+            print_template(json_object_get(change, "environment")
+                               ? "applied: {kind} {name} {action} in {environment}"
+                               : "applied: {kind} {name} {action}",
+                           change);
+            print_template(json_object_get(event, "by") ? ", by {by} at {written_at}\n"
+                                                        : ", at {written_at}\n",
+                           event);
+        }
+        if (json_object_get(event, "more"))
+            print_template("applied: {more} more changes with it\n", event);
+    }
+    if (json_array_size(events) == 500)
+        puts("applied: perhaps earlier writes too; see confman timeline");
+}
+
 static void print_recovery(const json_t *a)
 {
     bool dry = jsonr_get_bool(a, "dry_run");
@@ -133,8 +162,12 @@ static void print_recovery(const json_t *a)
                        : "Conflicts dropped: {dropped}, added to counters: {added}, offered in "
                          "drafts: {drafted}, left: {left}\n",
                    a);
+    print_applied(json_object_get(a, "applied"));
+    print_each(a, "dropped_keys", dry ? "to drop: {key}: {why}\n" : "dropped: {key}: {why}\n");
     if (strcmp(jsonr_get_string(a, "rejoin"), "none") == 0)
-        puts("Writes without a conflict take effect by themselves.");
+        puts(json_object_get(a, "applied")
+                 ? "Writes of plain keys without a conflict took effect too, and are not listed."
+                 : "Writes without a conflict take effect by themselves; see confman timeline.");
     print_each(a, "drafts", "review: confman draft get {id}   # {environment}: {title}\n");
     print_each(a, "refused", "left: {key}: {why}\n");
     if (jsonr_get_integer(a, "left"))

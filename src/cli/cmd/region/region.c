@@ -366,7 +366,7 @@ static const struct cli_option opt_share_force = {
             "regions from it; removed regions delete their copies"
 };
 static const struct cli_option opt_reason = {
-    "reason", OPTION_TEXT, "expelled|moved|local|revoked|repair|concurrent",
+    "reason", OPTION_TEXT, "expelled|moved|local|revoked|repair|concurrent|replaced",
     .text = "select the conflicts with this reason (default: expelled and moved)"
 };
 static const struct cli_option opt_region = {

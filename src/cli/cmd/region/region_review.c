@@ -3,9 +3,9 @@
  * such conflicts of one region. This file also lists the conflicts for `what-if-lost`.
  *
  * Key rings are restored first, and then the other keys one at a time, oldest first, even those of
- * one transaction. Conflicts that may undo a revocation are skipped without --force, and one that
- * cannot be decrypted within 3 s is left. A restore that times out may have been applied although
- * its conflict is still listed. */
+ * one transaction. Without --force, a conflict is skipped if it may undo a revocation, or its key
+ * has a newer value. One that cannot be decrypted within 3 s is left. A restore that times out may
+ * have been applied although its conflict is still listed. */
 #include <string.h>
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -41,8 +41,8 @@ static json_t *select_by_reason(const struct options *o, const json_t *conflicts
 
 static bool is_known_reason(const char *reason)
 {
-    static const char *const known[] = { "expelled", "moved",  "local",
-                                         "revoked",  "repair", "concurrent" };
+    static const char *const known[] = { "expelled", "moved",      "local",   "revoked",
+                                         "repair",   "concurrent", "replaced" };
     for (size_t i = 0; i < sizeof(known) / sizeof(*known); i++)
         if (strcmp(reason, known[i]) == 0)
             return true;
@@ -207,6 +207,8 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
     } else if (earlier && !jsonr_get_bool(c, "may_undo_revocation")) {
         path_query(&path, "force", "true");
         path_query(&path, "unchanged_since", json_string_value(json_object_get(earlier, "stamp")));
+    } else if (!earlier) {
+        path_query(&path, "seen", json_string_value(json_object_get(c, "stamp")));
     }
     json_t *answer = resolve_conflict(o, "POST", &path, incomplete);
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
@@ -330,7 +332,8 @@ static int review(const struct options *o, bool restore)
 {
     if (!is_known_reason(option_text_or(o, "reason", "moved")))
         return cli_error(EXIT_USAGE,
-                         "--reason must be expelled, moved, local, revoked, repair or concurrent");
+                         "--reason must be expelled, moved, local, revoked, repair, concurrent "
+                         "or replaced");
     json_t *written = json_array();
     bool incomplete = false;
     int status = fetch_conflicts(o, "*", was_written_in, written, &incomplete);

@@ -207,8 +207,11 @@ static bool rollback_step(struct batch_planner *g)
     struct span scope = c->scopes[g->at], end = kv_prefix_end(scope, &g->scratch);
     struct span from = g->from.len ? g->from : scope, until = end;
     struct kv_page then, now;
-    if (c->has_time && !c->revision)
+    if (c->has_time && !c->revision) {
         change_set_resolve_rollback_time(c, g->kv, &g->scratch);
+        if (c->n_faults)
+            return false;
+    }
     g->err = kv_page_kept(g->kv, from, end, c->revision, PAGE_KEYS, &g->scratch, &then);
     if (g->err == ERR_OK)
         g->err = kv_page(g->kv, from, end, kv_revision(g->kv), PAGE_KEYS, &g->scratch, &now);

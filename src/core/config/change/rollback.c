@@ -2,10 +2,12 @@
  * This file also has the merged scan of two states that rollbacks, diffs and imports use. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/arrival/arrival.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
 #include "core/project/plan.h"
+#include "core/region/outage.h"
 
 /* ---- merged scan of two states ---- */
 
@@ -253,16 +255,62 @@ static void find_previous_version(struct change_set *c, const struct kv *kv, str
         c->revision = last[1]->mod_revision;
 }
 
+/* What the kept versions of some keys say about one point in time. */
+struct moment {
+    int64_t at_ms;
+    int64_t revision;    /* the newest that had taken effect */
+    int64_t first_later; /* the oldest revision that was clearly written afterwards */
+    bool was_behind;     /* a write had been made, but had not arrived */
+};
+
+static void observe(struct moment *m, const struct kv *kv, struct span key, struct span end,
+                    struct arena *arena)
+{
+    struct kv_written page = { .next = key };
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
+    while (!page.over) {
+        kv_written(kv, page.next, end, INT64_MIN, INT64_MAX, &scratch, &page);
+        for (size_t i = 0; i < page.n; i++) {
+            const struct kv_version *v = page.items[i].version;
+            int64_t written_ms = kv_updated_ms(v);
+            if (written_ms - ARRIVAL_LATE_MS > m->at_ms && v->mod_revision < m->first_later)
+                m->first_later = v->mod_revision;
+            else if (written_ms <= m->at_ms && arrival_ms(kv, v->mod_revision, 0) > m->at_ms)
+                m->was_behind = true;
+            else if (written_ms <= m->at_ms && v->mod_revision > m->revision)
+                m->revision = v->mod_revision;
+        }
+        page.next = arena_copy(arena, page.next);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+}
+
+/* A region restores what it served at the time. It refuses if it cannot tell, or if it lacked
+ * writes then and was not the home yet, because the applications ran on another region's values. */
 void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
                                       struct arena *arena)
 {
-    c->revision = 1;
+    const struct regions *regions = c->world->machine ? c->world->machine->regions : NULL;
+    struct moment m = { .at_ms = c->at_ms, .revision = 1, .first_later = INT64_MAX };
     for (size_t i = 0; i < c->n_keys + c->n_scopes; i++) {
         struct span key = i < c->n_keys ? c->keys[i] : c->scopes[i - c->n_keys];
         struct span end = i < c->n_keys ? SPAN_NONE : kv_prefix_end(key, arena);
-        int64_t revision = kv_revision_at(kv, key, end, c->at_ms);
-        c->revision = revision > c->revision ? revision : c->revision;
+        int64_t revision = regions ? 0 : kv_revision_at(kv, key, end, c->at_ms);
+        m.revision = revision > m.revision ? revision : m.revision;
+        if (regions)
+            observe(&m, kv, key, end, arena);
     }
+    c->revision = m.revision;
+    if (m.was_behind && c->at_ms < region_home_moved_ms(regions, KEYS_RESERVED))
+        change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
+                             "at that time this region was not the home, and lacked some of the "
+                             "writes; name a revision or version, which confman timeline lists");
+    else if (m.first_later < m.revision || c->at_ms < arrival_known_since_ms(kv, arena))
+        change_set_add_error(c, ERR_COMPACTED, SPAN_NONE,
+                             "writes of another region arrived late, and it is not known when; "
+                             "name a revision or version, which confman timeline lists");
 }
 
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -275,6 +323,8 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, str
         return ERR_OK;
     if (c->has_time) {
         change_set_resolve_rollback_time(c, kv, arena);
+        if (c->n_faults)
+            return ERR_OK;
     } else if (c->has_version && c->version < 0) {
         find_previous_version(c, kv, arena);
     } else if (c->has_version) {

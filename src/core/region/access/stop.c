@@ -16,6 +16,7 @@
  * region's removal these markers are kept for 7 days. A later recovery undoes no publication, and
  * may switch a flag off again. */
 #include "core/flagset/flagset.h"
+#include "core/flagset/switch.h"
 #include "core/region/access/grant.h"
 #include "core/region/access/marker.h"
 #include "wire/jdoc/jdoc.h"
@@ -252,18 +253,25 @@ static bool undo_finished(struct region_state *s, const struct items *stops,
 }
 
 /* Returns `flag`, switched off in the way that `off` is. */
-static struct span switch_off(struct span flag, struct span off, struct arena *arena)
+static struct span switch_off(const struct region_state *s, struct span flag, struct span off,
+                              struct arena *arena)
 {
     struct span next = flagset_keep_kill_switch(off, flag, arena);
     if (!next.len)
         next = flagset_apply_kill_switch(flag, off, arena);
-    return is_off(next, arena) ? next : flagset_disable(flag, arena);
+    next = is_off(next, arena) ? next : flagset_disable(flag, arena);
+    return s->features.whole_switch && flagset_switch_of(off, arena) == FLAG_SWITCHED_OFF
+               ? flagset_set_switch(next, flagset_serves_off_variant(next, arena), arena)
+               : next;
 }
 
 static bool must_stop(const struct region_state *s, const struct region_entry *e,
                       const struct region_entry *stop, bool undone, struct arena *arena)
 {
     enum phase is = phase_of(e->key, e->value, arena);
+    /* A definition that merely says "off" is undone by the next one, unlike the switch. */
+    if (is == STOPPED && is_flag(e->key) && s->features.whole_switch)
+        return flagset_switch_of(stop->value, arena) > flagset_switch_of(e->value, arena);
     if (is != IDLE)
         return is == SCHEDULED || is == RUNNING || (is == FINISHED && undone);
     /* Only a rejection changes an open draft. */
@@ -313,7 +321,7 @@ void stop_enforce(struct region_state *s, struct span key, const struct version_
         must_stop(s, &e, &stop, undone, &arena)) {
         struct region_entry next = { .type = KV_JSON, .value = stop.value };
         if (is_flag(key))
-            next.value = switch_off(e.value, stop.value, &arena);
+            next.value = switch_off(s, e.value, stop.value, &arena);
         next.there = next.value.len ? THERE_VALUE : THERE_DELETED;
         if (next.value.len || !is_flag(key))
             replace(s, e, next, &stop);

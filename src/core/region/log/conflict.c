@@ -10,6 +10,7 @@
 #include "base/format.h"
 #include "base/siphash.h"
 #include "core/mount/mount.h"
+#include "core/region/outage.h"
 #include "core/region/repair/reshare.h"
 #include "core/region/typed/typed.h"
 #include "core/secret/keyring.h"
@@ -188,6 +189,23 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
                                   .value = arena_take(arena, &body),
                                   .time_ms = won->time_ms,
                                   .author = won->author };
+}
+
+struct span region_conflict_of_present_value(const struct region_state *s, struct span key,
+                                             int64_t now_ms, struct arena *arena,
+                                             struct span *record)
+{
+    struct region_entry lost = region_entry_from_kv_version(s, kv_get(s->kv, key, 0));
+    struct region_entry won = { .there = THERE_VALUE, .time_ms = now_ms };
+    if (!lost.hlc) { /* The key is local. */
+        lost.hlc = region_hlc(lost.time_ms);
+        lost.origin = s->table->origin;
+    }
+    struct region_entry conflict =
+        make_conflict(s, region_get_replication_group_of_key(s->table, key), &lost, &lost, &won,
+                      s->table->origin, "replaced", arena);
+    *record = conflict.value;
+    return conflict.key;
 }
 
 static void erase_from_conflict(struct region_state *s, const struct kv_version *v,

@@ -10,6 +10,7 @@
  * table, which may have changed any number of times. The ranges below 2^31 are too few to derive
  * them from the time or to choose them at random. */
 #include "core/region/table/era.h"
+#include "core/region/outage.h"
 #include "core/region/state_int.h"
 
 enum {
@@ -210,6 +211,28 @@ bool region_key_may_have_two_homes(const struct region_state *s, const struct re
         region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes));
     return g->voids ||
            (forced && forced->mark.number > version_vector_get(&g->stable, forced->mark.origin));
+}
+
+bool region_lacks_forced_move(const struct region_state *s, uint32_t group, uint64_t writer_id,
+                              const struct version_vector *reported)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    const struct region_table *t = state_table(s);
+    const struct version_vector *seen =
+        region_writer_last_known_version_vector(s, group, writer_id);
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++) {
+        const struct prefix_home *forced =
+            rule->group == group
+                ? region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes))
+                : NULL;
+        struct region_record_stamp move = forced ? forced->mark : (struct region_record_stamp){ 0 };
+        if (move.origin != writer_id &&
+            move.number > version_vector_get(&s->groups[group].stable, move.origin) &&
+            move.number > version_vector_get(seen, move.origin) &&
+            (!reported || move.number > version_vector_get(reported, move.origin)))
+            return true;
+    }
+    return false;
 }
 
 struct saved_failover_epoch version_range_save(const struct region_state *s, struct arena *arena)

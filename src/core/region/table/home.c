@@ -15,6 +15,7 @@
 #include "core/region/table/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
+#include "core/region/outage.h"
 
 /* Returns the rule whose prefix matches the key, or NULL. Prefixes are never nested, so only the
  * last rule that sorts at or before the key can match. */
@@ -95,6 +96,12 @@ struct region_home_status regions_get_home_region_status(const struct regions *r
                                         .handed = h->handed ? name_of(&h->region) : SPAN_NONE,
                                         .turn = h->turn,
                                         .open = true };
+}
+
+int64_t region_home_moved_ms(const struct regions *r, struct span prefix)
+{
+    const struct prefix_home *h = r ? region_find_home_of_prefix(r, prefix) : NULL;
+    return h && h->turn ? region_hlc_ms(h->mark.hlc) : 0;
 }
 
 /* ---- where a key may be written ---- */
