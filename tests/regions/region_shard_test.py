@@ -85,6 +85,19 @@ def test_a_queue_passes_and_a_deleting_loop_stops(both: Federation) -> None:
         assert 900 <= delete_each(api, numbered(b"orders/old/", OLD_KEYS)) < 2100
 
 
+def test_forwarded_deletions_of_the_first_new_keys_pass(both: Federation) -> None:
+    first, second = both.regions
+    first.cli("region", "share", "jobs/", "home")
+    first.cli("region", "home", "jobs/", "second")
+    eventually(lambda: second.ask("PUT", "keys/jobs/ready", "v").status < 300)
+    jobs = numbered(b"jobs/", 1200)
+    with contextlib.closing(second.door.api()) as api:
+        put(api, jobs)
+    with ThreadPoolExecutor(16) as pool:
+        assert all(pool.map(lambda k: first.ask("DELETE", "keys/" + k.decode()).status < 300, jobs))
+    assert second.count("jobs/") == 1
+
+
 def test_parallel_deletions_stop(both: Federation) -> None:
     second = both.regions[1]
     with contextlib.closing(second.door.api()) as api:

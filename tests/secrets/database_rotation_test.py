@@ -451,6 +451,23 @@ class RegionsTest(RotationCase):
         self.assertEqual((self.status()["account"], self.login()), (self.b, before))
         self.assertTrue(self.works(before) and self.works(meanwhile))
 
+    def test_a_restored_region_that_has_caught_up_is_not_paused(self):
+        self.begin().check_returncode()
+        self.await_status(state="idle")
+        self.all.settle()
+        login, backup = self.login(), self.all.folder + "/backup"
+        self.eu.cli("snapshot", "save", backup)
+        self.eu.door.kill()
+        self.us.cli("region", "failover", "us")
+        eu = self.all.restore_elsewhere(backup)
+        self.us.cli("region", "add", "eu", "--peer", eu.peers[0])
+        eventually(lambda: eu.ask("PUT", "config/probe", dict(value=1)).status < 300)
+        eventually(lambda: "paused" not in eu.cli("rotation", "list"))
+        eu.cli("region", "failover", "eu")
+        self.node = eu.door
+        self.assertEqual(self.login(), login)
+        self.await_status(state="idle")
+
     def test_conflicts_of_a_rotation_are_not_restored(self):
         self.begin().check_returncode()
         self.await_status(state="idle")

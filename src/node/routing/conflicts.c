@@ -198,7 +198,9 @@ static bool is_switch_in_effect(struct call *call, const struct region_conflict 
         !span_equal(c->won.region, regions_local_name(m->regions)))
         return false;
     size_t n = kv_versions(m->kv, c->key, 0, v, SEARCHED), base = 0;
-    while (base < n && kv_updated_ms(v[base]) >= region_home_moved_ms(m->regions, KEYS_RESERVED))
+    uint64_t moved = region_hlc(region_home_moved_ms(m->regions, KEYS_RESERVED));
+    struct kv_stamp stamp;
+    while (base < n && !v[base]->tombstone && kv_stamp_of(v[base], &stamp) && stamp.hlc >= moved)
         base++;
     return base < n && flagset_switch_of(kv_value(v[0]), &call->arena) != FLAG_IS_ON &&
            flagset_change_is_kill_switch(kv_value(v[base]), c->value, &call->arena);

@@ -131,12 +131,13 @@ static int64_t net_of_creations(struct node *n, const struct region_verdict *v, 
     return shrunk < recent ? shrunk : recent;
 }
 
-static void add_pending(struct node *n, struct span key, int64_t count)
+static struct prefix_size *size_of_key(struct node *n, struct span key)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
-    for (size_t i = 0; i < t->n_rules; i++)
-        if (span_starts(key, t->rules[i].prefix))
-            size_of(n, t, i)->pending += count;
+    const struct region_prefix_rule *rule =
+        t ? region_get_prefix_rule(t, region_get_key_placement(n->machine.regions, key).rule)
+          : NULL;
+    return rule ? size_of(n, t, (size_t)(rule - t->rules)) : NULL;
 }
 
 int64_t mass_delete_get_confirmed_key_count(const struct call *call)
@@ -152,6 +153,9 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
     struct node *n = routing->call->node;
     int64_t count = (int64_t)verdict->deletions, recent = 0;
     uint64_t key = hash_bytes(verdict->key, 0);
+    /* Every write starts the record. If it waited for the next sample, the keys that a new home
+     * creates until then would count as old ones. */
+    (void)size_of_key(n, verdict->key);
     /* If this write is a retry after a conflict, do not count its deletions again. The first
      * attempt was counted, but deleted nothing. */
     int64_t counted = key == routing->counted_key ? routing->counted_deletions : 0;
@@ -166,7 +170,9 @@ bool mass_delete_enforce_limit_for_call(struct routing_call_state *routing, stru
         recent + count <= (group_size(n, verdict->group) + recent) / DELETIONS_DIVISOR) {
         if (verdict->err == ERR_OK && !routing->call->waiter.dry_run) {
             d->counts[d->second % WINDOW_S] += (uint32_t)(count - counted);
-            add_pending(n, verdict->key, count - counted);
+            struct prefix_size *size = size_of_key(n, verdict->key);
+            if (size)
+                size->pending += count - counted;
             routing->counted_deletions = count;
             routing->counted_key = key;
         }

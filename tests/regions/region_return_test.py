@@ -1,0 +1,202 @@
+"""Rollouts while a region is lost, and rollbacks, the timeline and conflicts after its return."""
+import datetime
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from lib.fleet import QUICK, Program
+from lib.regions import Federation, Region, eventually, wait_for_next_millisecond
+
+pytestmark = [pytest.mark.cluster, pytest.mark.check]
+
+
+def now() -> str:
+    wait_for_next_millisecond()
+    at = datetime.datetime.now(datetime.timezone.utc)
+    wait_for_next_millisecond()
+    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def start(names: str) -> Iterator[Federation]:
+    with Federation(args=QUICK, **dict.fromkeys(names.split(), 1)) as federation:
+        regions = federation.join()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in regions))
+        yield federation
+
+
+@pytest.fixture
+def two() -> Iterator[Federation]:
+    yield from start("eu us")
+
+
+@pytest.fixture
+def three() -> Iterator[Federation]:
+    yield from start("eu us ap")
+
+
+def client_of(federation: Federation, region: Region) -> Program:
+    client = Program([region.door.endpoint], "default", "shop; host=" + region.name)
+    federation.callback(client.close)
+    return client
+
+
+def roll_out(home: Region, key: str, value: str, **plan: Any) -> str:
+    body = {"changes": [dict(key=key, value=value)], "bake_s": 0, **plan}
+    return "rollouts/%d" % home.do("POST", "rollouts", body).json["id"]
+
+
+def await_state(home: Region, path: str, state: str) -> None:
+    try:
+        eventually(lambda: home.get(path)["state"] == state)
+    except AssertionError:
+        print(json.dumps(home.get(path)))
+        raise
+
+
+@pytest.mark.parametrize("wave", [1, 2, 3])
+def test_a_running_rollout_finishes_without_the_lost_home(three: Federation, wave: int) -> None:
+    eu, us, ap = three.regions
+    clients = [client_of(three, region) for region in three.regions]
+    path = roll_out(eu, "a", "new", gates=[dict(person=1)], away_s=1)
+    for reached in range(1, wave + 1):
+        eventually(lambda: eu.get(path)["wave"] == reached and eu.get(path)["state"] == "held")
+        if reached < wave:
+            eu.do("POST", path + ":approve", {})
+    three.settle()
+    eu.door.kill()
+    us.cli("region", "failover", "us")
+
+    def approve() -> bool:
+        us.ask("POST", path + ":approve", {})
+        return us.get(path)["state"] in ("done", "undone")
+    try:
+        eventually(approve)
+    finally:
+        print(json.dumps(us.get(path)))
+    assert us.get(path)["state"] == "done"
+    eventually(lambda: all(c.values == dict(a="new") for c in clients[1:]))
+
+
+def test_the_other_gates_and_regions_still_count(three: Federation) -> None:
+    eu, us, ap = three.regions
+    clients = [client_of(three, region) for region in (us, ap)]
+    eu.door.kill()
+    us.cli("region", "failover", "us")
+    await_state(us, roll_out(us, "a", "bad"), "undone")
+    await_state(us, roll_out(us, "a", "good"), "done")
+    assert [c.values for c in clients] == [dict(a="good")] * 2
+    ap.door.kill()
+    us.door.kill()
+    us.door.start().wait_ready()
+    eventually(lambda: "has not heard from it since it started" in us.cli("region", "status"))
+    path = roll_out(us, "a", "better")
+    eventually(lambda: "region ap is silent" in str(us.get(path)))
+
+
+def test_a_restarted_member_does_not_understate_the_loss(two: Federation) -> None:
+    eu, us = two.regions
+    eu.door.kill()
+    us.door.kill()
+    us.door.start().wait_ready()
+    assert "for an unknown time" in us.cli("region", "failover", "us", "--dry-run")
+
+
+def test_a_late_write_counts_from_its_arrival(two: Federation) -> None:
+    eu, us = two.regions
+    for name in "pool", "other":
+        eu.do("PUT", "config/app/" + name, dict(value="good"))
+    two.settle()
+    with two.without(eu):
+        eu.do("PUT", "config/app/other", dict(value="late"))
+        eu.do("PUT", "config/app/pool", dict(value="overwritten"))
+        eu.do("PUT", "config/app/pool", dict(value="lost"))
+        us.cli("region", "failover", "us")
+        during = now()
+        us.do("PUT", "config/app/pool", dict(value="bad"))
+        last = now()
+    event, = us.get("timeline?kind=config&since=" + last)["items"]
+    assert event["changes"][0]["name"] == "app/other" and event["written_at"] < during
+    assert us.get("timeline?late=true")["items"] == [event]
+    assert "arrived late" in us.cli("timeline")
+    report = eu.cli("region", "recover")
+    assert "applied: config app/other changed in default" in report
+    assert "dropped: confman/config/default/app/pool: the same region wrote it again" in report
+
+    def values_after_rollback(region: Region, at: str) -> list[str]:
+        region.cli("rollback", at, "app/", "--prefix")
+        return [region.get("config/app/" + name)["value"] for name in ("pool", "other")]
+    returned = now()
+    assert values_after_rollback(us, last) == ["bad", "good"]
+    assert values_after_rollback(us, during) == ["good", "good"]
+    assert values_after_rollback(us, returned) == ["bad", "late"]
+
+
+def test_a_region_that_was_away_refuses_times_inside_the_outage(two: Federation) -> None:
+    eu, us = two.regions
+    eu.do("PUT", "config/app/pool", dict(value="first"))
+    before = now()
+    two.settle()
+    with two.without(eu):
+        us.cli("region", "failover", "us")
+        us.do("PUT", "config/app/pool", dict(value="second"))
+        during = now()
+        # Time passes until the write is late.
+        eventually(lambda: next(r for r in eu.get("regions")["regions"]
+                                if r["name"] == "us")["silent_ms"] > 7000)
+    eu.cli("region", "failover", "eu")
+    assert "was not the home" in eu.cli("rollback", during, "app/", "--prefix", status=1)
+    assert eu.get("config/app/pool")["value"] == "second"
+    eu.cli("rollback", before, "app/", "--prefix")
+    assert eu.get("config/app/pool")["value"] == "first"
+
+
+def test_a_switch_that_has_won_is_whole_and_not_offered(two: Federation) -> None:
+    eu, us = two.regions
+    for name in "plain", "edited":
+        eu.cli("flag", "set", name, "--percentage", "100")
+    two.settle()
+    with two.without(eu):
+        eu.cli("flag", "set", "edited", "--percentage", "50")
+        us.cli("region", "failover", "us")
+        for name in "plain", "edited":
+            eu.cli("flag", "disable", name)
+            us.cli("flag", "set", name, "--percentage", "10")
+    assert us.get("flags/plain")["definition"] == dict(percentage=10, kill=True, enabled=False)
+    assert "dropped: confman/flag/default/plain: it is in effect" in eu.cli("region", "recover")
+    draft, = us.get("drafts")["items"]
+    assert [(c["key"], c["value"]["percentage"])
+            for c in us.get(f"drafts/{draft['id']}")["changes"]] == [("edited", 50)]
+
+
+def test_a_restore_replaces_only_what_was_seen_and_keeps_it(two: Federation) -> None:
+    eu, us = two.regions
+    eu.cli("region", "share", "p/", "home")
+    eu.cli("secret", "put", "db", "password=first")
+    two.settle()
+    with two.without(eu):
+        eu.do("PUT", "keys/p/pool", "111")
+        eu.cli("secret", "put", "db", "password=lost")
+        us.cli("region", "failover", "us")
+        for value in "222", "333":
+            us.do("PUT", "keys/p/pool", value)
+        us.cli("secret", "put", "db", "password=newer")
+
+    def conflicts(why: str) -> dict[str, Any]:
+        return {c["key"]: c for c in us.get("conflicts?region=*")["items"] if c["why"] == why}
+    assert "restored: 0, left: 2" in eu.cli("region", "restore-all", "eu", status=1)
+    pool = conflicts("moved")["p/pool"]
+    us.do("PUT", "keys/p/pool", "444")
+    target = f"conflicts/{pool['id']}:restore?region=*&force=true&seen="
+    assert eu.ask("POST", target + pool["newest_stamp"]).status == 412
+    assert us.ask("GET", "keys/p/pool").body == b"444"
+    eu.do("POST", target + conflicts("moved")["p/pool"]["newest_stamp"])
+    eu.cli("region", "restore-all", "eu", "--force")
+    assert us.ask("GET", "keys/p/pool").body == b"111"
+    assert "lost" in us.cli("secret", "get", "db", "--field", "password")
+    assert len(conflicts("replaced")) == 2
+    for kept in conflicts("replaced").values():
+        us.cli("region", "restore", kept["id"], "--force")
+    assert us.ask("GET", "keys/p/pool").body == b"444"
+    assert "newer" in us.cli("secret", "get", "db", "--field", "password")
