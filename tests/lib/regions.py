@@ -1,5 +1,6 @@
 """Clusters on this machine that are joined as regions, with a proxy between them that can cut."""
 import contextlib
+import datetime
 import os
 import subprocess
 import tempfile
@@ -31,6 +32,14 @@ def wait_for_next_millisecond():
     started_ms = time.time_ns() // 10 ** 6
     while time.time_ns() // 10 ** 6 == started_ms:
         time.sleep(0.0002)
+
+
+def now() -> str:
+    """Returns a time that is after all earlier writes, and before all later ones."""
+    wait_for_next_millisecond()
+    at = datetime.datetime.now(datetime.timezone.utc)
+    wait_for_next_millisecond()
+    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 class Region:

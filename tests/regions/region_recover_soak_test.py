@@ -1,8 +1,9 @@
 """Random losses and splits of three regions, repaired with `region failover` and `region recover`.
 
 After each recovery every stop holds, the counters are exact, and every acknowledged write is
-present, in a draft or in a conflict. RECOVER_SEED and RECOVER_ROUNDS choose the run, and
-RECOVER_FENCED=1 keeps the default of fencing."""
+present, in a draft or in a conflict. A rollout finishes during each outage, and afterwards a
+rollback to a time inside it restores what the new home served then. RECOVER_SEED and RECOVER_ROUNDS
+choose the run, and RECOVER_FENCED=1 keeps the default of fencing."""
 import collections
 import datetime
 import json
@@ -16,7 +17,7 @@ import pytest
 
 from lib.fleet import QUICK, Program
 from lib.node import confman_bin
-from lib.regions import Federation, eventually
+from lib.regions import Federation, eventually, now
 
 pytestmark = [pytest.mark.cluster, pytest.mark.soak, pytest.mark.timeout(7200)]
 
@@ -59,6 +60,9 @@ class Round:
                 changes=[dict(key=name + "/rollout", value="new")], bake_s=600,
                 waves=[{}])).json["id"]
         self.put_secret(home, self.names[0])
+        self.timed, self.moments = f"r{number}t/", []
+        for name in "abc":
+            self.put_timed(home, name)
         world.federation.settle()
 
     def stopped(self, acknowledged, kind, name):
@@ -124,6 +128,31 @@ class Round:
 
     def rotate_secrets(self, region, _):
         self.world.counts["key rotations"] += succeeds(region, "secret", "rotate")
+
+    def put_timed(self, region, name):
+        region.ask("PUT", f"config/{self.timed}{name}", dict(value=self.world.unique()))
+
+    def read_timed(self, region):
+        return {c["key"]: c["value"] for c in region.get("config?prefix=" + self.timed)["items"]}
+
+    def outlast(self, home, old_homes):
+        """Finishes a rollout in the new home, and notes what it serves between the writes."""
+        self.moments.append((now(), self.read_timed(home)))
+        value = self.world.unique()
+        rollout = "rollouts/%d" % home.do("POST", "rollouts", dict(
+            changes=[dict(key=self.timed + "a", value=value)], bake_s=0)).json["id"]
+        eventually(lambda: home.get(rollout)["state"] == "done", rollout + " is done")
+        assert self.read_timed(home)[self.timed + "a"] == value
+        self.world.counts["rollouts finished in an outage"] += 1
+        for _ in range(3):
+            self.moments.append((now(), self.read_timed(home)))
+            self.put_timed(self.random.choice([home, *old_homes]), self.random.choice("abcd"))
+
+    def check_rollbacks(self, home):
+        for at, served in self.random.sample(self.moments, 2):
+            home.cli("rollback", at, self.timed, "--prefix")
+            assert self.read_timed(home) == served, at
+            self.world.counts["rollbacks into an outage"] += 1
 
     def work(self, homes, counting):
         """Writes in each of the homes, and counts in the other regions too."""
@@ -197,6 +226,7 @@ class Round:
         self.world.conflicts |= {c["id"] for c in conflicts}
         self.check_writes(home, conflicts)
         self.check_secrets(home, conflicts)
+        self.check_rollbacks(home)
         for name in self.names:
             home.ask("POST", self.rollouts[name] + ":abort", {})
         for draft in home.get("drafts?limit=1000")["items"]:
@@ -236,6 +266,7 @@ class World:
         for other in rest:
             proxy.tell("cut", lost.door.number, other.door.number)
             proxy.tell("cut", other.door.number, lost.door.number)
+        one.put_timed(lost, self.random.choice("bcd"))
         if fault == "crash":
             one.work([lost], [lost])
             lost.door.kill()
@@ -246,6 +277,7 @@ class World:
             lost.ask("DELETE", f"regions/{rest[0].name}?force=true&wait_ms=4000")
             lost.cli("region", "remove", rest[1].name, "--force")
         alive = [] if fault == "crash" else [lost]
+        one.outlast(rest[0], alive)
         one.work(alive + rest[:1], alive + rest)
         proxy.tell("heal")
         if fault == "crash":

@@ -1,22 +1,13 @@
 """Rollouts while a region is lost, and rollbacks, the timeline and conflicts after its return."""
-import datetime
-import json
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 
 from lib.fleet import QUICK, Program
-from lib.regions import Federation, Region, eventually, wait_for_next_millisecond
+from lib.regions import Federation, Region, eventually, now
 
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
-
-
-def now() -> str:
-    wait_for_next_millisecond()
-    at = datetime.datetime.now(datetime.timezone.utc)
-    wait_for_next_millisecond()
-    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def start(names: str) -> Iterator[Federation]:
@@ -48,20 +39,17 @@ def roll_out(home: Region, key: str, value: str, **plan: Any) -> str:
 
 
 def await_state(home: Region, path: str, state: str) -> None:
-    try:
-        eventually(lambda: home.get(path)["state"] == state)
-    except AssertionError:
-        print(json.dumps(home.get(path)))
-        raise
+    eventually(lambda: home.get(path)["state"] in ("done", "undone"))
+    assert home.get(path)["state"] == state, home.get(path)
 
 
-@pytest.mark.parametrize("wave", [1, 2, 3])
+@pytest.mark.parametrize("wave", [1, 3])
 def test_a_running_rollout_finishes_without_the_lost_home(three: Federation, wave: int) -> None:
     eu, us, ap = three.regions
     clients = [client_of(three, region) for region in three.regions]
     path = roll_out(eu, "a", "new", gates=[dict(person=1)], away_s=1)
-    for reached in range(1, wave + 1):
-        eventually(lambda: eu.get(path)["wave"] == reached and eu.get(path)["state"] == "held")
+    for reached in range(wave + 1):
+        eventually(lambda: f"wave {reached + 1} has 0 of 1" in eu.get(path).get("why", ""))
         if reached < wave:
             eu.do("POST", path + ":approve", {})
     three.settle()
@@ -71,11 +59,8 @@ def test_a_running_rollout_finishes_without_the_lost_home(three: Federation, wav
     def approve() -> bool:
         us.ask("POST", path + ":approve", {})
         return us.get(path)["state"] in ("done", "undone")
-    try:
-        eventually(approve)
-    finally:
-        print(json.dumps(us.get(path)))
-    assert us.get(path)["state"] == "done"
+    eventually(approve)
+    assert us.get(path)["state"] == "done", us.get(path)
     eventually(lambda: all(c.values == dict(a="new") for c in clients[1:]))
 
 

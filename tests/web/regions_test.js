@@ -20,9 +20,16 @@ module.exports = {
     assert.equal(await (await fetch(`${BASE}/v1/keys/carts/c-88121`)).text(), "2 items");
     await press("Review all of ap");
     await accessible(page);
+    await page.getByRole("dialog").getByText("9 left").first().waitFor();
     await press("Restore all");
-    await page.getByText("Restored: 2. Left for review: 0.").waitFor();
-    assert.equal(await (await fetch(`${BASE}/v1/keys/stock/lamp`)).text(), "6 left");
+    await page.getByText("Restored: 0. Left for review: 2.").waitFor();
+    assert.equal(await (await fetch(`${BASE}/v1/keys/stock/lamp`)).text(), "9 left");
+    await press("Review confman/secret/secret/db");
+    await press("Restore");
+    await page.see("would remove versions of the secret");
+    await press("Restore anyway");
+    await page.see("confman/secret/secret/db is restored");
+    assert.match(await (await fetch(`${BASE}/v1/secrets/db`)).text(), /of eu/);
     await press("Share a prefix");
     await page.getByLabel("Prefix", { exact: true }).fill("orders/");
     await press("Share");

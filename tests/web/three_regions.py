@@ -1,4 +1,4 @@
-"""Three regions that have had two conflicts and a forced move of a home, for regions_test.js."""
+"""Three regions that have had conflicts and forced moves of homes, for regions_test.js."""
 import contextlib
 
 from lib.regions import Federation
@@ -20,6 +20,11 @@ def three_regions():
                 ap.do("PUT", "keys/stock/lamp", "%d left" % count)
             us.cli("region", "home", "stock/", "us", "--force")
             us.do("PUT", "keys/stock/lamp", "9 left")
+        with federation.without(eu):
+            eu.cli("secret", "put", "db", "password=of eu")
+            us.cli("region", "home", "confman/", "us", "--force")
+            us.cli("secret", "put", "db", "password=of us")
+        us.cli("region", "home", "confman/", "eu")
         for a, b, ms in ((eu, us, 40), (eu, ap, 75), (us, ap, 90)):
             federation.proxy.tell("delay", a.door.number, b.door.number, ms)
             federation.proxy.tell("delay", b.door.number, a.door.number, ms)

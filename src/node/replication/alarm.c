@@ -159,6 +159,15 @@ static void check_outbound(struct replication *r, const struct remote_region *x)
             x->error[0] ? x->error : "no response");
 }
 
+static void raise_silence(struct replication *r, const struct remote_region *x, int64_t silent_ms)
+{
+    region_alarms_raise(
+        r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s%s (%s)", x->channel.name,
+        (long long)silent_ms / 1000,
+        x->had_contact ? "" : " or longer: this member has not heard from it since it started",
+        x->error[0] ? x->error : "it may have no leader");
+}
+
 static void check_remote(struct replication *r, struct remote_region *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
@@ -175,16 +184,8 @@ static void check_remote(struct replication *r, struct remote_region *x)
                             "%s has been silent for %lld s (%s), but is reached through %s", name,
                             (long long)silent_ms / 1000, x->error[0] ? x->error : "no heartbeat",
                             via->channel.name);
-    else if (silent_ms > REGION_AWAY_MS && !x->had_contact)
-        region_alarms_raise(r, TROUBLE_AWAY, x->name,
-                            "%s has been silent for at least %lld s: this member has not heard "
-                            "from it since it started (%s)",
-                            name, (long long)silent_ms / 1000,
-                            x->error[0] ? x->error : "it may have no leader");
     else if (silent_ms > REGION_AWAY_MS)
-        region_alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
-                            (long long)silent_ms / 1000,
-                            x->error[0] ? x->error : "it may have no leader");
+        raise_silence(r, x, silent_ms);
     else
         check_health(r, x->name, &x->verdict);
     check_outbound(r, x);

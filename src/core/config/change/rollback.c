@@ -273,7 +273,10 @@ static void observe(struct moment *m, const struct kv *kv, struct span key, stru
         kv_written(kv, page.next, end, INT64_MIN, INT64_MAX, &scratch, &page);
         for (size_t i = 0; i < page.n; i++) {
             const struct kv_version *v = page.items[i].version;
+            const struct kv_version *older = i + 1 < page.n ? page.items[i + 1].version : NULL;
             int64_t written_ms = kv_updated_ms(v);
+            if (older && kv_same_key(v, older) && kv_is_same_write(v, older))
+                continue;
             if (written_ms - ARRIVAL_LATE_MS > m->at_ms && v->mod_revision < m->first_later)
                 m->first_later = v->mod_revision;
             else if (written_ms <= m->at_ms && arrival_ms(kv, v->mod_revision, 0) > m->at_ms)
