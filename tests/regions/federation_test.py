@@ -232,7 +232,9 @@ class Doors(ThreeRegions):
         self.assertIn('"first"', self.us.cli("region", "conflicts"))
         self.ap.cli("region", "restore", c["id"])
         self.us.sees("carts/1", "first")
-        self.assertEqual(self.ap.get("conflicts")["items"], [])
+        [kept] = self.ap.get("conflicts")["items"]
+        self.assertEqual((kept["why"], kept["value"]), ("replaced", "second"))
+        self.ap.cli("region", "discard", kept["id"])
         self.assertIn("has changed", self.us.cli("region", "restore", c["id"], status=1))
         self.us.cli("region", "discard", c["id"])
 

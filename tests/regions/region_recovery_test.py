@@ -389,7 +389,7 @@ class TwoHomes(unittest.TestCase):
         self.eu.cli("region", "discard", ids[1])
         self.all.settle()
         self.assertEqual(self.eu.do("GET", "keys/carts/2").body, b"eu")
-        self.assertEqual([c["key"] for c in self.conflicts()], keys[3:])
+        self.assertEqual([c["key"] for c in self.conflicts() if c["why"] != "replaced"], keys[3:])
         self.assertNotIn(ids[2], [c["id"] for c in self.ap.get("conflicts")["items"]])
         self.assertEqual(self.eu.ask("DELETE", "conflicts/%s?region=*" % ids[1]).status, 404)
         self.assertEqual(self.eu.ask("GET", "conflicts?region=us").status, 400)
@@ -461,10 +461,10 @@ class RevokedByOneHome(Readable):
 
     def test_restore_all_keeps_a_write_that_arrives_while_it_runs(self):
         with self.two_homes():
-            for value, key in enumerate(("busy", "superseded", "busy")):
-                self.eu.do("PUT", "config/" + key, {"value": str(value)})
             for key in "busy", "superseded":
                 self.us.do("PUT", "config/" + key, {"value": "won"})
+            for value, key in enumerate(("busy", "superseded", "busy")):
+                self.eu.do("PUT", "config/" + key, {"value": str(value)})
         self.us.do("PUT", "config/superseded", {"value": "later"})
         self.all.settle()
         # A full pipe pauses the command when it reports the superseded key.
@@ -534,7 +534,7 @@ class RevokedByOneHome(Readable):
         eu, us = self.eu, self.us
         eu.cli("secret", "put", "both", "by=nobody")
         with self.two_homes():
-            for r in eu, us:
+            for r in us, eu:
                 r.cli("secret", "put", "both", "by=" + r.name)
         restore = "region", "restore-all", "eu", "confman/secret/secret/both"
         self.assertIn("would remove versions", us.cli(*restore, status=1))
@@ -607,7 +607,7 @@ class RevokedByOneHome(Readable):
         us.cli("region", "restore", before["id"], "--force", "--region", "*")
         self.assertTrue(reads(us, "db"))
         self.assertEqual(us.ask("GET", "secrets/db?version=%d" % first).status, 404)
-        self.assertEqual([conflicts(r) for r in (eu, us)], [[], []])
+        self.assertEqual([[c["why"] for c in conflicts(r)] for r in (eu, us)], [[], ["replaced"]])
 
     def test_the_old_home_destroys_a_version_that_only_a_conflict_has(self):
         eu, us = self.eu, self.us
@@ -633,7 +633,7 @@ class RevokedByOneHome(Readable):
         self.assertEqual(len(conflicts(us, "confman/secret/")), 2)
         us.cli("region", "restore-all", "eu", "--force")
         self.assertEqual(us.get("secrets/anew")["data"], dict(p="recreated"))
-        self.assertEqual(conflicts(us), [])
+        self.assertEqual([c["why"] for c in conflicts(us)], ["replaced"])
 
     def test_a_removed_secret_leaves_the_conflicts(self):
         eu, us = self.eu, self.us

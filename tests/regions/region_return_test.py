@@ -116,6 +116,8 @@ def test_a_late_write_counts_from_its_arrival(two: Federation) -> None:
     assert values_after_rollback(us, last) == ["bad", "good"]
     assert values_after_rollback(us, during) == ["good", "good"]
     assert values_after_rollback(us, returned) == ["bad", "late"]
+    us.cli("rollback", during, "app/other")
+    assert [us.get("config/app/" + name)["value"] for name in ("pool", "other")] == ["bad", "good"]
 
 
 def test_a_region_that_was_away_refuses_times_inside_the_outage(two: Federation) -> None:

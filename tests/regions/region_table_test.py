@@ -94,11 +94,13 @@ class Table(unittest.TestCase):
         us.cli("put", "lost/changed", "later")
         us.cli("region", "share", "lost/", "replicated", "us", "ap", "--force")
         eventually(lambda: prefix(ap, "lost/")["writable"])
-        self.assertIn("restored: 1, left: 1",
-                      ap.cli(*"region restore-all eu lost/ --reason concurrent".split(), status=1))
+        ids = {c["key"]: c["id"] for c in us.get("conflicts?prefix=lost/")["items"]}
+        self.assertIn("has changed",
+                      ap.cli("region", "restore", ids["lost/changed"], "--region", "*", status=1))
+        ap.cli("region", "restore", ids["lost/same"], "--region", "*")
         us.sees("lost/same", "eu")
-        for conflict in us.get("conflicts?prefix=lost/")["items"]:
-            us.cli("region", "discard", conflict["id"])
+        for conflict in us.get("conflicts?prefix=lost/&region=*")["items"]:
+            us.cli("region", "discard", conflict["id"], "--region", "*")
 
     def test_what_a_change_of_a_prefix_omits_stays(self) -> None:
         eu, us, ap = self.eu, self.us, self.ap

@@ -90,6 +90,10 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
         size_t n = kv_distinct_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
         for (; k < n && v[k]->mod_revision > c->revision; k++)
             after = kv_updated_ms(v[k]) < after ? kv_updated_ms(v[k]) : after;
+        /* The home may have applied a late write in another order. */
+        for (size_t j = 0; j <= k && j < n; j++)
+            if (arrival_ms(kv, v[j]->mod_revision, 0))
+                return 0;
         if (k < n)
             before = kv_updated_ms(v[k]) > before ? kv_updated_ms(v[k]) : before;
         else if (n && (n == VERSIONS_MAX || !kv_is_creation(v[n - 1])))

@@ -269,6 +269,7 @@ static void observe(struct moment *m, const struct kv *kv, struct span key, stru
     struct kv_written page = { .next = key };
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
+    end = end.len ? end : ARENA_JOIN(arena, key, SPAN("\0"));
     while (!page.over) {
         kv_written(kv, page.next, end, INT64_MIN, INT64_MAX, &scratch, &page);
         for (size_t i = 0; i < page.n; i++) {
