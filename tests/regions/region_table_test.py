@@ -100,7 +100,7 @@ class Table(unittest.TestCase):
         ap.cli("region", "restore", ids["lost/same"], "--region", "*")
         us.sees("lost/same", "eu")
         for conflict in us.get("conflicts?prefix=lost/&region=*")["items"]:
-            us.cli("region", "discard", conflict["id"], "--region", "*")
+            us.cli("region", "discard", conflict["id"])
 
     def test_what_a_change_of_a_prefix_omits_stays(self) -> None:
         eu, us, ap = self.eu, self.us, self.ap

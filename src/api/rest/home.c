@@ -1,5 +1,6 @@
 /* Decides which REST requests belong to the home region, and rewrites them for forwarding. */
 #include "api/rest/change/change.h"
+#include "core/arrival/arrival.h"
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/mesh.h"
 #include "api/rest/service/service.h"
