@@ -120,7 +120,9 @@ def test_a_late_write_counts_from_its_arrival(two: Federation) -> None:
     assert [us.get("config/app/" + name)["value"] for name in ("pool", "other")] == ["bad", "good"]
 
 
-def test_a_region_that_was_away_refuses_times_inside_the_outage(two: Federation) -> None:
+@pytest.mark.parametrize("others", [0, 600])
+def test_a_region_that_was_away_refuses_its_outage(two: Federation, others: int) -> None:
+    """With many other changes, the rollback is a batch."""
     eu, us = two.regions
     eu.do("PUT", "config/app/pool", dict(value="first"))
     before = now()
@@ -133,10 +135,12 @@ def test_a_region_that_was_away_refuses_times_inside_the_outage(two: Federation)
         eventually(lambda: next(r for r in eu.get("regions")["regions"]
                                 if r["name"] == "us")["silent_ms"] > 7000)
     eu.cli("region", "failover", "eu")
+    for i in range(others):
+        eu.do("PUT", f"config/app/k{i}", dict(value=i))
     assert "was not the home" in eu.cli("rollback", during, "app/", "--prefix", status=1)
     assert eu.get("config/app/pool")["value"] == "second"
     eu.cli("rollback", before, "app/", "--prefix")
-    assert eu.get("config/app/pool")["value"] == "first"
+    assert [c["value"] for c in eu.get("config?prefix=app/")["items"]] == ["first"]
 
 
 def test_a_switch_that_has_won_is_whole_and_not_offered(two: Federation) -> None:
