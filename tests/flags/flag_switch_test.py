@@ -95,6 +95,26 @@ def test_a_child_inherits_the_switch_and_cannot_drop_its_own(node: Node) -> None
     assert gets(node, "b", "prod") is True
 
 
+def test_a_new_parent_does_not_switch_on(node: Node) -> None:
+    for name, parent in ("base", None), ("middle", "base"), ("other", None), ("kid", "base"):
+        node.rest.put("environments/" + name, dict(parent=parent))
+    for name in "base", "middle", "other":
+        put(node, "n", ON, name)
+    flag(node, "disable n -e base")
+    for parent in "middle", "other":
+        assert "is off" in node.cli.expect(1, "environment", "set", "kid", "--parent", parent).stderr
+    assert gets(node, "n", "kid") is False
+    node.cli.must("environment", "set", "kid", "--parent", "other", "--force")
+    assert gets(node, "n", "kid") is True
+
+
+def test_a_rollback_says_that_it_switches_off(node: Node) -> None:
+    put(node, "back", ON)
+    flag(node, "disable back")
+    flag(node, "enable back")
+    assert "switches flag back off" in flag(node, "rollback back")
+
+
 def test_exchanging_the_values_of_variants_does_not_switch_on(node: Node) -> None:
     put(node, "swap", dict(variants=dict(a=False, b=True), defaultVariant="a"))
     flag(node, "disable swap")

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "core/config/check_int.h"
 #include "core/config/config_int.h"
+#include "core/flagset/switch.h"
 
 /* ---- unknown environments ---- */
 
@@ -41,6 +42,7 @@ bool config_check_environment_of_put(struct validator *c, const struct kv_put *p
 
 /* ---- lost ancestors ---- */
 
+/* True if an ancestor goes, or if a new one comes before it and so can hide its values. */
 static bool loses_ancestor(struct validator *c, struct span environment)
 {
     struct span before[ENVIRONMENT_LEVELS_MAX], after[ENVIRONMENT_LEVELS_MAX];
@@ -48,7 +50,7 @@ static bool loses_ancestor(struct validator *c, struct span environment)
     size_t m =
         environment_ancestry_after_txn(c->kv, c->impact.txn, environment, 0, c->scratch, after);
     for (size_t i = 1; i < n; i++)
-        if (!span_list_contains(after, m, before[i]))
+        if (i >= m || !span_equal(after[i], before[i]))
             return true;
     return false;
 }
@@ -73,6 +75,14 @@ static bool becomes_broken(struct impact *m, const struct impact_value *v, struc
            !resolves(m, v, IMPACT_AFTER, arena) && !m->over && resolves(m, v, IMPACT_BEFORE, arena);
 }
 
+static bool is_switched_on(const struct impact_value *v, struct arena *arena)
+{
+    return v->kind == LINK_FLAG && v->source[IMPACT_AFTER].len &&
+           !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) && !v->direct &&
+           flagset_switch_of(v->stored[IMPACT_BEFORE].value, arena) != FLAG_IS_ON &&
+           flagset_switch_of(v->stored[IMPACT_AFTER].value, arena) == FLAG_IS_ON;
+}
+
 static void check_lost_ancestors(struct validator *c, struct span key)
 {
     struct span environment = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -85,7 +95,8 @@ static void check_lost_ancestors(struct validator *c, struct span key)
     c->checked_ancestors = true; /* One analysis covers all environments of the transaction. */
     impact_find_values_affected_by_txn(&m, 0, m.txn->n_success);
     for (const struct impact_value *v = m.values; v && !m.over && !c->errors->more; v = v->next) {
-        if (!becomes_broken(&m, v, c->scratch))
+        bool switched_on = is_switched_on(v, c->scratch);
+        if (!switched_on && !becomes_broken(&m, v, c->scratch))
             continue;
         struct config_error f = { .message = arena_format_span(
                                       c->arena,
@@ -93,11 +104,14 @@ static void check_lost_ancestors(struct validator *c, struct span key)
                                       "longer inherit",
                                       v->kind == LINK_FLAG ? "flag" : "config",
                                       SPAN_ARG(environment)) };
+        if (switched_on)
+            f.message = SPAN("a flag that is off would be inherited from where it is on; switch it "
+                             "off there or in this environment, or use force=true");
         if (impact_caller_may_read_value(&m, v, c->scratch)) {
             f.environment = arena_copy(c->arena, v->environment->name);
             f.key = arena_copy(c->arena, v->name);
         }
-        add_error(c, ERR_REFERRED, &f);
+        add_error(c, switched_on ? ERR_FLAG_OFF : ERR_REFERRED, &f);
     }
     if (m.over)
         add_error(c, ERR_REFERENCE_LIMIT,

@@ -97,6 +97,11 @@ static struct span completed(struct change_set *c, struct span now, const struct
             note_off_variant(c, x->key, now, x->value, next, arena);
     } else if (was_off) {
         next = flagset_keep_off(now, flagset_keep_off_variant(now, next, arena), true, arena);
+    } else if (now.len && flagset_switch_of(next, arena) != FLAG_IS_ON) {
+        change_set_warn(c, arena_format(arena,
+                                        "this switches flag %.*s off; confman flag enable switches "
+                                        "it on again",
+                                        SPAN_ARG(utf8_truncate(name_of(x->key), FLAG_WHY_MAX))));
     }
     if (was_off && flagset_is_flag_switched_off(next, arena))
         note(&c->flags.stay_off, name_of(x->key));

@@ -12,7 +12,6 @@
 #include "core/config/secret_refs.h"
 #include "core/flagset/flagset.h"
 #include "core/flagset/segment.h"
-#include "core/flagset/switch.h"
 #include "core/project/plan.h"
 
 enum { PAGE_KEYS = 100, SOURCE = 0, TARGET = 1 };
@@ -73,6 +72,8 @@ static bool keep_off(const struct step *s, struct span rest, struct change *x)
         warn(s, rest, "stays switched off",
              x->deletes ? "; only confman flag delete removes it"
                         : "; only confman flag enable switches it on");
+    else if (notes.n_warnings)
+        warn(s, rest, "is on", ", and promoting it switches it off until confman flag enable");
     return writes;
 }
 
@@ -84,9 +85,6 @@ static bool adapt_flag(const struct step *s, struct span rest, struct span now, 
         x->value = same_buckets;
     struct change written = *x;
     (void)keep_off(s, rest, &written);
-    if (now.len && flagset_switch_of(now, s->scratch) == FLAG_IS_ON &&
-        flagset_switch_of(x->value, s->scratch) != FLAG_IS_ON)
-        warn(s, rest, "is on", ", and promoting it switches it off until confman flag enable");
     x->value = s->c->only_lists ? x->value : written.value;
     return !flag_definitions_equal(x->value, now, s->scratch);
 }
