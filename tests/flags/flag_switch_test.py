@@ -102,7 +102,8 @@ def test_a_new_parent_does_not_switch_on(node: Node) -> None:
         put(node, "n", ON, name)
     flag(node, "disable n -e base")
     for parent in "middle", "other":
-        assert "is off" in node.cli.expect(1, "environment", "set", "kid", "--parent", parent).stderr
+        done = node.cli.expect(1, "environment", "set", "kid", "--parent", parent)
+        assert "is off" in done.stderr
     assert gets(node, "n", "kid") is False
     node.cli.must("environment", "set", "kid", "--parent", "other", "--force")
     assert gets(node, "n", "kid") is True
