@@ -157,18 +157,35 @@ static void skip_repeated_fields(const struct fval *v, const uint8_t **from, str
     }
 }
 
+/* `def` was read from `text`, which is returned if it repeats no field. */
+static struct span without_repeats(struct span text, const struct fval *def, struct arena *arena)
+{
+    const uint8_t *from = text.data;
+    struct buf out;
+    buf_open(&out, arena->alloc);
+    skip_repeated_fields(def, &from, &out);
+    if (from == text.data)
+        return text;
+    buf_span(&out, span_from(text, (size_t)(from - text.data)));
+    return arena_take(arena, &out);
+}
+
 struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena)
 {
     struct fval def;
     char why[FLAG_WHY_MAX];
-    const uint8_t *from = definition.data;
-    struct buf out;
-    if (fval_read(definition, arena, &def, why) != ERR_OK)
-        return definition;
-    buf_open(&out, arena->alloc);
-    skip_repeated_fields(&def, &from, &out);
-    buf_span(&out, span_from(definition, (size_t)(from - definition.data)));
-    return arena_take(arena, &out);
+    return fval_read(definition, arena, &def, why) == ERR_OK
+               ? without_repeats(definition, &def, arena)
+               : definition;
+}
+
+bool flagset_read(struct span text, struct arena *arena, struct fval *def)
+{
+    char why[FLAG_WHY_MAX];
+    if (fval_read(text, arena, def, why) != ERR_OK || def->type != FVAL_OBJECT)
+        return false;
+    struct span unique = without_repeats(text, def, arena);
+    return unique.data == text.data || fval_read(unique, arena, def, why) == ERR_OK;
 }
 
 static bool only_switches_off(struct span before, struct span after, struct arena *arena)

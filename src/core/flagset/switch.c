@@ -63,13 +63,6 @@ static bool has_state(const struct fval *def, const char *state)
     return v && span_is(fval_span(v), state);
 }
 
-bool flagset_read(struct span text, struct arena *arena, struct fval *def)
-{
-    char why[FLAG_WHY_MAX];
-    return fval_read(flagset_drop_repeated_fields(text, arena), arena, def, why) == ERR_OK &&
-           def->type == FVAL_OBJECT;
-}
-
 /* A definition in flagd's form has the variants and the default that its shorthands imply. */
 static bool read_plain(const struct fval *def, struct arena *arena, struct fval *plain)
 {
@@ -283,7 +276,7 @@ struct span flagset_keep_off(struct span now, struct span next, bool is_copy, st
 {
     struct fval old, def;
     enum flag_switch was = flagset_switch_of(now, arena);
-    bool replaces = flagset_is_flag_switched_off(now, arena) && flagset_read(now, arena, &old);
+    bool replaces = flagset_read(now, arena, &old) && flagset_says_off(&old);
     if (!flagset_read(next, arena, &def) || (is_copy && was == FLAG_IS_ON))
         return next;
     /* Its writer has read a flag that was off, and removed only the field that says so. */
@@ -301,7 +294,11 @@ struct span flagset_keep_off(struct span now, struct span next, bool is_copy, st
 static bool read_both(struct span definition, struct arena *arena, struct fval *def,
                       struct fval *plain)
 {
-    return flagset_read(definition, arena, def) && read_plain(def, arena, plain);
+    if (!flagset_read(definition, arena, def))
+        return false;
+    *plain = *def;
+    return (flagset_member(def, "variants") && flagset_member(def, "defaultVariant")) ||
+           read_plain(def, arena, plain);
 }
 
 struct span flagset_off_variant(struct span definition, struct arena *arena)
