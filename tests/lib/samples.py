@@ -21,6 +21,7 @@ def requests():
             yield "PUT", "config/shop/" + name + query, dict(value=[{"a": '"],\\'}])
         for name in ("new-checkout", *NAMES):
             yield "PUT", "flags/" + name + query, FLAG
+        for name in ("testers", *NAMES):
             yield "POST", "txn" + query, [dict(op="update", kind="segment", key=name, users=["a"])]
     yield "PUT", "schemas/shop/timeout", dict(type="integer")
     yield "PUT", "guards/billing/", dict(approvals=1)
