@@ -417,7 +417,7 @@ class Standby(unittest.TestCase):
             eu.cli("snapshot", "save", f.folder + "/backup.snap")
         eventually(lambda: not eu.get("flags/f").get("local_override"))
         eu.door.kill()
-        us.do("PUT", "flags/f", on)
+        us.cli("flag", "enable", "f")
         copy = f.restore_elsewhere(f.folder + "/backup.snap")
         copy.cli("region", "rejoin", "--force")
         us.cli("region", "add", "eu", "--peer", copy.peers[0])
