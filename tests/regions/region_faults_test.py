@@ -310,7 +310,8 @@ class BadInput(Regions):
         self.assertIn("cannot be read", alarm(us, "damaged"))
         eu.door.kill()
         us.cli("region", "remove", "eu", "--force")
-        self.assertIn("At least 2 writes of eu", alarm(us, "lost"))
+        if len(shared(us.door)) < 2:    # A comparison may have fetched both before the kill.
+            self.assertIn("At least 2 writes of eu", alarm(us, "lost"))
 
     def test_a_damaged_outbox_is_replaced_by_a_comparison(self):
         eu, _ = self.serve_changed(lambda entries: -1, 0, checksums=False)
