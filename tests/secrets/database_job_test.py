@@ -119,6 +119,27 @@ class PostgresTest(jobs.DriverCase):
             self.assertFalse(self.database.logs_in("stays", "secret"))
             self.assertFalse(session.runs("SELECT FROM orders"))
 
+    def test_revocation_through_a_function_of_the_superuser(self) -> None:
+        login, call = ("caller", "secret"), "SELECT drop_account('{{name}}')"
+        self.database.sql("CREATE ROLE caller LOGIN PASSWORD 'secret'; "
+                          "CREATE ROLE orphan LOGIN PASSWORD 'secret'; "
+                          "CREATE FUNCTION drop_account(name) RETURNS void SECURITY DEFINER "
+                          "LANGUAGE plpgsql AS $$BEGIN EXECUTE 'DROP ROLE ' || $1; END$$")
+        self.assertIn("may still log in",
+                      self.expect("refused", DROP, "orphan", "", "SELECT 1", login=login))
+        with self.database.session("orphan", "secret") as session:
+            (pid,), = self.database.sql("SELECT pid FROM pg_stat_activity WHERE usename = 'orphan'")
+            self.assertIn("GRANT pg_signal_backend",
+                          self.expect("refused", DROP, "orphan", "", call, login=login))
+            self.assertFalse(self.database.logs_in("orphan", "secret"))
+            self.assertIn(f"pg_terminate_backend: {pid}",
+                          self.expect("refused", DROP, "orphan", "", call, login=login))
+            self.expect("ok", CREATE, "bystander", "secret")
+            self.expect("ok", DROP, "bystander")
+            self.assertTrue(session.runs("SELECT 1"))
+            self.database.sql("SELECT pg_terminate_backend(%s, 60000)", pid)
+            self.expect("ok", DROP, "orphan", "", call, login=login)
+
     def test_the_database_gives_up_on_a_lock(self):
         self.database.add_account("locked", "secret")
         holder = psycopg2.connect(self.database.url, user="postgres")

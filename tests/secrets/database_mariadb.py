@@ -55,6 +55,10 @@ class MariaDBTest(jobs.DriverCase):
         self.assertIn("GRANT SELECT ON mysql.user TO blind",
                       self.expect("refused", SET_PASSWORD, "app", "other", login=login))
         with self.database.session("app", "secret") as session:
+            self.assertIn("GRANT SELECT ON mysql.user TO blind",
+                          self.expect("refused", DROP, "app", login=login))
+            self.assertFalse(self.database.logs_in("app", "secret"))
+            self.database.sql("GRANT SELECT ON mysql.user TO blind")
             for grant in ("PROCESS", "CONNECTION ADMIN"):
                 self.assertIn("GRANT PROCESS, CONNECTION ADMIN ON *.* TO blind",
                               self.expect("refused", DROP, "app", login=login))
@@ -62,6 +66,26 @@ class MariaDBTest(jobs.DriverCase):
                 self.database.sql(f"GRANT {grant} ON *.* TO blind")
             self.expect("ok", DROP, "app", login=login)
             self.assertFalse(session.runs("SELECT 1"))
+
+    def test_statements_that_miss_the_account_do_not_end_it(self) -> None:
+        login, miss = ("guesser", "secret"), "DROP USER IF EXISTS '{{name}}'"
+        self.database.sql("CREATE USER guesser IDENTIFIED BY 'secret', near@'127.%' IDENTIFIED BY "
+                          "'secret'; GRANT CREATE USER, PROCESS, CONNECTION ADMIN ON *.* TO guesser")
+        self.assertIn("GRANT SELECT ON mysql.user TO guesser",
+                      self.expect("refused", DROP, "near", "", miss, login=login))
+        self.database.sql("GRANT SELECT ON mysql.user TO guesser; "
+                          "REVOKE CREATE USER ON *.* FROM guesser")
+        self.assertIn("may still log in",
+                      self.expect("refused", DROP, "near", "", "DO 1", login=login))
+        self.database.sql("GRANT CREATE USER ON *.* TO guesser")
+        self.expect("ok", DROP, "near", "", miss, login=login)
+        self.assertFalse(self.database.logs_in("near", "secret"))
+
+    def test_no_host_is_changed_if_one_is_refused(self) -> None:
+        self.database.sql("CREATE USER mixed IDENTIFIED BY 'old', "
+                          "mixed@localhost IDENTIFIED VIA unix_socket")
+        self.assertIn("unix_socket", self.expect("refused", SET_PASSWORD, "mixed", FIRST))
+        self.assertTrue(self.database.logs_in("mixed", "old"))
 
     def test_an_account_keeps_its_plugin_and_no_log_has_its_password(self):
         self.database.sql(f"GRANT UPDATE ON mysql.* TO {ADMIN}")  # for SET PASSWORD

@@ -137,6 +137,21 @@ def test_a_scheduled_retirement_keeps_sessions_until_it_is_confirmed(
             assert not pool.runs(READ)
 
 
+def test_a_barred_account_is_not_taken_for_a_changed_password(
+        prepared: tuple[Any, str, str]) -> None:
+    def outcome(password: str = "secret") -> str:
+        return str(jobs.run(jobs.encode(db.driver, db.url, login=("barred", password)))[0])
+    db = prepared[0]
+    limit, lock = (("CONNECTION LIMIT 1", "NOLOGIN") if db.driver == "postgres"
+                   else ("WITH MAX_USER_CONNECTIONS 1", "ACCOUNT LOCK"))
+    db.add_account("barred", "secret")
+    db.sql("ALTER USER barred " + limit)
+    with db.session("barred", "secret"):
+        assert (outcome(), outcome("wrong")) == ("unreachable", "login refused")
+    db.sql("ALTER USER barred " + lock)
+    assert outcome() in ("refused", "unreachable")
+
+
 @pytest.mark.skipif(not os.path.exists(MySQL.program), reason="MySQL is not installed")
 def test_mysql_keeps_plugins_and_ends_the_definer_of_a_view() -> None:
     def job(*words: Any) -> tuple[str, str]:

@@ -1,6 +1,7 @@
 """Passwords rotate in a real PostgreSQL, and the old one is retired only with proof."""
 import contextlib
 import json
+import pathlib
 import secrets
 import shutil
 import socket
@@ -223,6 +224,52 @@ class RotationTest(RotationCase):
         self.node.start()
         self.await_status(rotations=3, account=self.a)
         self.assertEqual((self.works(leaked), self.works(self.login())), (False, True))
+
+    def test_a_rejected_host_does_not_cost_the_password(self) -> None:
+        self.begin(grace="1h").check_returncode()
+        login, rules = self.login(), pathlib.Path(self.database.folder, "hba.conf")
+        rules.write_text(f"host all {self.b} 127.0.0.1/32 reject\n" + rules.read_text())
+        self.database.stop()
+        self.database.start()
+        self.node.cli.run("rotation", "run", "db")
+        # A repair would follow the first failure.
+        wait_until(lambda: self.node.rest.metric("confman_rotation_failures_total") >= 3, 60,
+                   "three logins have failed")
+        self.assertIn("pg_hba.conf", self.status()["error"])
+        self.assertEqual(self.login(), login)
+
+    def test_confirm_ends_a_session_that_locks_its_account(self) -> None:
+        self.begin(grace="1h").check_returncode()
+        with self.database.session(self.a, "first") as session:
+            self.assertTrue(session.runs(f"BEGIN; ALTER ROLE {self.a} PASSWORD 'own'"))
+            self.node.cli.run("rotation", "confirm", "db").check_returncode()
+            self.assertFalse(session.runs("SELECT 1") or self.works((self.a, "first")))
+
+    def test_a_failed_confirm_holds_up_the_next_rotation(self) -> None:
+        self.begin(grace="1h").check_returncode()
+        # The manager cannot join a role that is its own member.
+        self.database.sql(f"GRANT {ADMIN} TO {self.a}")
+        self.node.cli.run("rotation", "run", "db")
+        with self.database.session(self.a, "first") as leaked, \
+                self.database.session(*self.login()) as application:
+            for _ in range(3):
+                self.assertIn("GRANT pg_signal_backend",
+                              self.node.cli.run("rotation", "confirm", "db").stderr)
+            self.await_status(state="retiring", account=self.b, requested=True)
+            self.database.sql(f"REVOKE {ADMIN} FROM {self.a}")
+            self.await_status(state="waiting", account=self.a)
+            self.assertEqual((leaked.runs("SELECT 1"), application.runs("SELECT 1")), (False, True))
+
+    def test_confirm_promises_no_end_of_sessions_during_the_upgrade(self) -> None:
+        node = sealed_node()
+        node.args += ["--hold-level", "32"]
+        self.node = self.enterContext(node)
+        node.rest.put("databases/main",
+                      dict(url=self.database.url, user=ADMIN, password=ADMIN_PASSWORD))
+        self.begin(grace="1h").check_returncode()
+        refusal = node.rest.ask("POST", "/v1/rotations/db?action=confirm")
+        self.assertEqual((refusal.status, "may still be open" in refusal.text), (424, True))
+        self.assertFalse(self.works((self.b, "first")))
 
     def test_a_restarted_member_waits_for_the_instances_that_it_has_forgotten(self):
         self.node.stop()

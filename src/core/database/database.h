@@ -159,7 +159,7 @@ struct rotation_memory {
     bool has_repaired; /* and no login has worked since */
     bool active_works; /* as of the last check */
     bool was_asked;    /* an operator had acted on the waiting rotation at the last step */
-    enum { SESSIONS_OPEN, SESSIONS_ENDED, SESSIONS_REFUSED } sessions; /* of the retired account */
+    bool has_ended;    /* the old account's sessions, since the last job that set its password */
     enum rotation_action job;
     bool job_verifies;
 };

@@ -124,35 +124,29 @@ static bool has_passed(const struct rotation *r, const struct rotation_facts *f,
     return f->clock_is_trusted && f->wall_ms - r->published_ms >= ms;
 }
 
-/* Only `rotation confirm` ends sessions, so pools survive a schedule and Vault's rotate-role. A
- * manager that may not end them does not hold up the next password. */
-static struct rotation_step finish_retirement(const struct rotation *r, struct rotation_memory *m,
-                                              bool due)
+/* Only `rotation confirm` ends sessions, so pools survive a schedule and Vault's rotate-role. It
+ * also tries before the password is set, because a session can lock its own account. */
+static struct rotation_step retire(const struct rotation *r, struct rotation_memory *m)
 {
     struct span name_space, path;
-    if (r->confirmed && rotation_get_secret(r, &name_space, &path) &&
-        m->sessions != SESSIONS_ENDED && !(due && m->sessions == SESSIONS_REFUSED))
+    if (r->confirmed && rotation_get_secret(r, &name_space, &path) && !m->has_ended)
         return job(m, ROTATION_END_SESSIONS, !r->active, false);
-    return enter(r, ROTATION_STORE, ROTATION_IDLE);
-}
-
-static bool is_due(const struct rotation *r, const struct rotation_facts *f,
-                   const struct rotation_memory *m)
-{
-    return r->requested || m->repair || (r->period_ms && has_passed(r, f, r->period_ms));
+    return m->progress ? enter(r, ROTATION_STORE, ROTATION_IDLE)
+                       : job(m, ROTATION_SET, !r->active, false);
 }
 
 static struct rotation_step advance(const struct rotation *r, const struct rotation_facts *f,
                                     struct rotation_memory *m)
 {
-    bool quiet = is_quiet(r, f, m), due = is_due(r, f, m);
+    bool quiet = is_quiet(r, f, m);
+    bool due = r->requested || m->repair || (r->period_ms && has_passed(r, f, r->period_ms));
     bool unused = r->confirmed || (f->proven && has_passed(r, f, r->grace_ms));
     if (m->is_spent && (r->phase == ROTATION_PREPARING || r->phase == ROTATION_RETIRING))
         return (struct rotation_step){ quiet ? ROTATION_CREATE : ROTATION_NOTHING, !r->active, *r };
     if (r->phase == ROTATION_PREPARING)
         return prepare(r, f, m);
     if (r->phase == ROTATION_RETIRING)
-        return m->progress ? finish_retirement(r, m, due) : job(m, ROTATION_SET, !r->active, false);
+        return retire(r, m);
     if (r->phase == ROTATION_WAITING && unused && quiet && m->active_works)
         return enter(r, ROTATION_CREATE, ROTATION_RETIRING);
     if (r->phase == ROTATION_IDLE && due && quiet)
@@ -170,7 +164,7 @@ static void follow(const struct rotation *r, const struct rotation_facts *f,
     bool asked = r->phase == ROTATION_WAITING && (r->requested || r->confirmed);
     if (idle != m->idle_stamp) {
         bool is_new = m->is_spent;
-        m->sessions = SESSIONS_OPEN;
+        m->has_ended = false;
         /* A database with a password history would refuse the same password a second time. */
         m->progress = m->was_set_before =
             !is_new && r->phase == ROTATION_PREPARING && r->count && rotation_has_two_accounts(r);
@@ -192,7 +186,8 @@ static void follow(const struct rotation *r, const struct rotation_facts *f,
 static bool must_repair_in_place(const struct rotation *r, const struct rotation_facts *f,
                                  const struct rotation_memory *m)
 {
-    bool other_is_in_use = r->phase == ROTATION_WAITING || is_resuming(r, f) || f->secret_differs;
+    bool other_is_in_use =
+        r->phase == ROTATION_WAITING || r->confirmed || is_resuming(r, f) || f->secret_differs;
     return m->repair > REPAIR_NEEDED ||
            (m->repair && rotation_has_two_accounts(r) && other_is_in_use);
 }
@@ -248,15 +243,6 @@ static bool on_verified(const struct rotation *r, struct rotation_memory *m,
     return true;
 }
 
-static bool on_sessions_ended(struct rotation_memory *m, enum rotation_outcome outcome,
-                              int64_t now_ms)
-{
-    m->sessions = outcome == ROTATION_OK       ? SESSIONS_ENDED
-                  : outcome == ROTATION_FAILED ? SESSIONS_REFUSED
-                                               : SESSIONS_OPEN;
-    return outcome != ROTATION_OK && back_off(m, now_ms);
-}
-
 static bool on_repaired(struct rotation_memory *m, enum rotation_outcome outcome, int64_t now_ms)
 {
     if (outcome == ROTATION_OK) {
@@ -274,8 +260,11 @@ bool rotation_on_outcome(const struct rotation *r, struct rotation_memory *m,
     bool sets = m->job == ROTATION_SET;
     if (sets && outcome == ROTATION_UNKNOWN)
         m->quiet_ms = now_ms + m->settle_ms;
-    if (m->job == ROTATION_END_SESSIONS)
-        return on_sessions_ended(m, outcome, now_ms);
+    m->has_ended &= !sets;
+    if (m->job == ROTATION_END_SESSIONS) {
+        m->has_ended = outcome == ROTATION_OK || !m->progress; /* the first try may fail */
+        return !m->has_ended && back_off(m, now_ms);
+    }
     if (m->job_verifies)
         return sets ? on_repaired(m, outcome, now_ms) : on_verified(r, m, outcome, now_ms);
     /* The administrator's old password is refused if an earlier job has already replaced it. */

@@ -27,6 +27,7 @@ struct world {
     int failures, published_set_again;
     int endings; /* attempts to end the sessions of a retired account */
     bool may_not_end;
+    bool session_holds_lock; /* on the idle account */
 };
 
 static struct world w;
@@ -103,8 +104,11 @@ static enum rotation_outcome run_job(const struct rotation_step *s, bool faulty)
         return ROTATION_UNKNOWN;
     if (s->action == ROTATION_END_SESSIONS) {
         w.endings += works(l) && s->slot != w.r.active;
+        w.session_holds_lock &= w.may_not_end;
         return w.may_not_end ? ROTATION_FAILED : ROTATION_OK;
     }
+    if (sets && w.session_holds_lock)
+        return ROTATION_UNKNOWN;
     if (sets)
         return set(l) ? ROTATION_OK : ROTATION_FAILED;
     return works(l) && !w.is_locked ? ROTATION_OK : ROTATION_LOGIN_REFUSED;
@@ -192,7 +196,7 @@ TEST(rotation_ends_sessions_only_when_a_secret_is_confirmed)
     }
 }
 
-TEST(rotation_reports_sessions_that_it_cannot_end_until_the_next_password_is_due)
+TEST(rotation_does_not_publish_an_account_whose_sessions_it_could_not_end)
 {
     begin(1, "secret/n/p", true);
     w.r.period_ms = 0;
@@ -202,7 +206,27 @@ TEST(rotation_reports_sessions_that_it_cannot_end_until_the_next_password_is_due
     EXPECT(w.r.phase == ROTATION_RETIRING && w.r.error.len && !works((struct login){ 1, 0 }));
     w.r.requested = true;
     run_until(ROTATION_WAITING);
-    EXPECT(w.r.count == 2);
+    EXPECT(w.r.count == 1 && w.r.phase == ROTATION_RETIRING && w.r.error.len);
+    /* The active account is still repaired. */
+    w.database[0] = PASSWORDS;
+    for (int i = 0; i < 2 * ROTATION_VERIFY_MS / 100; i++)
+        step();
+    EXPECT(w.r.count == 2 && !w.r.active && works(w.published) && w.r.confirmed);
+    w.may_not_end = false;
+    run_until(ROTATION_IDLE);
+    EXPECT(w.r.phase == ROTATION_IDLE && !w.r.active);
+}
+
+TEST(rotation_ends_a_session_that_holds_up_a_confirmed_retirement)
+{
+    begin(1, "secret/n/p", true);
+    run_until(ROTATION_WAITING);
+    w.session_holds_lock = true;
+    run_until(ROTATION_IDLE);
+    EXPECT(w.r.phase == ROTATION_RETIRING && w.session_holds_lock);
+    w.r.confirmed = true;
+    run_until(ROTATION_IDLE);
+    EXPECT(w.r.phase == ROTATION_IDLE && w.endings == 1);
 }
 
 TEST(rotation_of_one_account_always_has_the_password_in_its_record)

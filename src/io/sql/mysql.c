@@ -18,14 +18,15 @@ static struct {
     FUNCTIONS(LIBRARY_POINTER)
 } my;
 
-static enum database_outcome outcome_of(unsigned error)
+static enum database_outcome outcome_of(unsigned error, bool is_login)
 {
     static const unsigned temporary[] = { ER_CON_COUNT_ERROR,    ER_SERVER_SHUTDOWN,
                                           ER_LOCK_WAIT_TIMEOUT,  ER_LOCK_DEADLOCK,
                                           ER_QUERY_INTERRUPTED,  ER_STATEMENT_TIMEOUT,
                                           ER_CONNECTION_KILLED,  ER_OPTION_PREVENTS_STATEMENT,
                                           ER_USER_LIMIT_REACHED, ER_TOO_MANY_USER_CONNECTIONS };
-    if (error == ER_ACCESS_DENIED_ERROR || error == ER_ACCESS_DENIED_NO_PASSWORD_ERROR)
+    /* A GRANT that exceeds the user's own privileges has the code of a wrong password. */
+    if (error == ER_ACCESS_DENIED_ERROR && is_login)
         return DATABASE_LOGIN_REFUSED;
     for (size_t i = 0; i < sizeof(temporary) / sizeof(*temporary); i++)
         if (error == temporary[i])
@@ -36,11 +37,8 @@ static enum database_outcome outcome_of(unsigned error)
 static bool fail(struct sql_session *s, bool is_login)
 {
     unsigned error = my.mysql_errno(s->connection);
-    enum database_outcome outcome = outcome_of(error);
-    /* A GRANT that exceeds the user's own privileges has the code of a refused login. */
-    if (outcome == DATABASE_LOGIN_REFUSED && !is_login)
-        outcome = DATABASE_REFUSED;
-    return sql_fail(s, outcome, "%s (error %u)", my.mysql_error(s->connection), error);
+    return sql_fail(s, outcome_of(error, is_login), "%s (error %u)", my.mysql_error(s->connection),
+                    error);
 }
 
 static const char *text_or_null(struct sql_session *s, struct span text)
@@ -117,16 +115,16 @@ static bool is_mariadb(struct sql_session *s)
 struct accounts {
     const char *name; /* escaped */
     struct span rows; /* a line "PLUGIN HOST" for each */
+    bool is_known;    /* otherwise the host is taken to be '%', as in Vault */
 };
+#define NEEDS_SELECT " needs GRANT SELECT ON mysql.user TO %s"
 
-/* If the manager may not read the table of accounts, the host is taken to be '%', as in Vault, and
- * the plugin is empty. */
 static bool find_accounts(struct sql_session *s, struct accounts *a)
 {
-    bool known =
+    a->is_known =
         RUN(s, "SELECT CONCAT(plugin, ' ', Host) FROM mysql.user WHERE User = '%s'", a->name);
-    a->rows = known ? arena_copy(&s->arena, buf_all(&s->rows)) : SPAN(" %");
-    return known || sql_was_refused(s);
+    a->rows = a->is_known ? arena_copy(&s->arena, buf_all(&s->rows)) : SPAN(" %");
+    return a->is_known || sql_was_refused(s);
 }
 
 /* Removes the first account from `a`, and returns it as SQL. */
@@ -185,23 +183,28 @@ static const char *quote_hash(struct sql_session *s, struct span plugin)
     return hash ? arena_format(&s->arena, " '%s'", hash) : NULL;
 }
 
+static bool check_plugins(struct sql_session *s, struct accounts a)
+{
+    for (struct span plugin; a.is_known && a.rows.len;) {
+        const char *account = next_account(s, &a, &plugin);
+        if (!quote_hash(s, plugin))
+            return sql_fail(s, DATABASE_REFUSED,
+                            "%s uses the plugin %.*s; use ed25519 or mysql_native_password",
+                            account, SPAN_ARG(plugin));
+    }
+    return a.is_known || sql_fail(s, DATABASE_REFUSED, "keeping the account's plugin" NEEDS_SELECT,
+                                  sql_text(s->job.user));
+}
+
 /* IDENTIFIED BY would switch the account to mysql_native_password, so the plugin is named. */
 static bool set_in_mariadb(struct sql_session *s, struct accounts a, enum password_form form)
 {
     const char *clear = arena_format(&s->arena, "PASSWORD('%s')", escape(s, s->job.password));
     for (struct span plugin; a.rows.len;) {
-        const char *account = next_account(s, &a, &plugin), *hash = quote_hash(s, plugin);
-        if (!plugin.len)
-            return sql_fail(s, DATABASE_REFUSED,
-                            "keeping the account's plugin needs GRANT SELECT ON mysql.user TO %s",
-                            sql_text(s->job.user));
-        if (!hash)
-            return sql_fail(s, DATABASE_REFUSED,
-                            "%s uses the plugin %.*s; use ed25519 or mysql_native_password",
-                            account, SPAN_ARG(plugin));
+        const char *account = next_account(s, &a, &plugin);
         if (form != FORM_SET_PASSWORD) {
             if (!RUN(s, "ALTER USER %s IDENTIFIED VIA %.*s USING %s", account, SPAN_ARG(plugin),
-                     form == FORM_HASH ? hash : clear))
+                     form == FORM_HASH ? quote_hash(s, plugin) : clear))
                 return false;
         } else if (!RUN(s, "SET PASSWORD FOR %s = %s", account, clear)) {
             return my.mysql_errno(s->connection) == ER_DBACCESS_DENIED_ERROR &&
@@ -243,8 +246,8 @@ static bool run_templates_with_decoy(struct sql_session *s, struct accounts a)
                                               "['\"])" SQL_PASSWORD,
                                               decoy },
                                             { 0 } };
-    return run_templates(s, rewrites) && find_accounts(s, &a) &&
-           set_in_mariadb(s, a, FORM_SET_PASSWORD);
+    return check_plugins(s, a) && run_templates(s, rewrites) && find_accounts(s, &a) &&
+           check_plugins(s, a) && set_in_mariadb(s, a, FORM_SET_PASSWORD);
 }
 
 static bool write_password_in_mariadb(struct sql_session *s, struct accounts a)
@@ -264,7 +267,7 @@ static bool write_password_in_mariadb(struct sql_session *s, struct accounts a)
         span_contains(buf_all(&s->rows), SPAN("\"auth_or\"")))
         return sql_fail(s, DATABASE_REFUSED, "%s has several authentication methods; give it one",
                         sql_text(s->job.account));
-    return set_in_mariadb(s, a, form);
+    return check_plugins(s, a) && set_in_mariadb(s, a, form);
 }
 
 /* ---- ending an account ---- */
@@ -309,13 +312,18 @@ static bool drop(struct sql_session *s, struct accounts a)
     bool locked = RUN(s, "ALTER USER %s ACCOUNT LOCK", list);
     bool dropped =
         s->job.n_statements ? run_templates(s, NULL) : RUN(s, "DROP USER IF EXISTS %s", list);
-    struct database_result of_drop = s->result;
-    if (!locked && !dropped)
-        return false;
+    struct database_result failure = s->result;
     if (!dropped)
         (void)RUN(s, "REVOKE ALL PRIVILEGES, GRANT OPTION FROM %s", list);
-    return end_sessions(s, a.name) &&
-           (dropped || sql_fail(s, of_drop.outcome, SQL_ACCOUNT_REMAINS, of_drop.why));
+    if (!find_accounts(s, &a))
+        return false;
+    bool ended = end_sessions(s, a.name);
+    if (!a.is_known)
+        return sql_fail(s, DATABASE_REFUSED, SQL_NOT_BLOCKED "finding its hosts" NEEDS_SELECT,
+                        sql_text(s->job.user));
+    if (!locked && a.rows.len)
+        return sql_fail(s, failure.outcome, SQL_NOT_BLOCKED "%s", failure.why);
+    return ended && (dropped || sql_fail(s, failure.outcome, SQL_ACCOUNT_REMAINS, failure.why));
 }
 
 static bool act_mysql(struct sql_session *s)

@@ -25,12 +25,12 @@ static bool fail_to_connect(struct sql_session *s)
     /* A verbose message ends with a line that names PostgreSQL's source file. */
     for (char *at; (at = strstr(why, "\nLOCATION:"));)
         memset(at, ' ', 1 + strcspn(at + 1, "\n"));
-    /* PgBouncer reports a wrong password as a protocol violation, so the text counts too. */
-    if (strstr(why, " 28P01: ") || strstr(why, " 28000: ") ||
-        strstr(why, "authentication failed") || pq.PQconnectionNeedsPassword(s->connection))
-        return sql_fail(s, DATABASE_LOGIN_REFUSED, "%s", why);
-    bool refused = strstr(why, " 3D000: ") || strstr(why, " 42501: ") ||
+    bool refused = strstr(why, " 28000: ") || strstr(why, " 3D000: ") || strstr(why, " 42501: ") ||
                    span_starts(span_text(why), SPAN("invalid "));
+    /* PgBouncer reports a wrong password as a protocol violation, so the text counts too. */
+    if (strstr(why, " 28P01: ") || (!refused && strstr(why, "authentication failed")) ||
+        pq.PQconnectionNeedsPassword(s->connection))
+        return sql_fail(s, DATABASE_LOGIN_REFUSED, "%s", why);
     return sql_fail(s, refused ? DATABASE_REFUSED : DATABASE_UNREACHABLE, "%s", why);
 }
 
@@ -285,7 +285,10 @@ static bool drop(struct sql_session *s, const struct quoted *q)
     /* Custom statements may call a function that can do more than the manager. */
     if (!transact(s, q, forbid_logins))
         return s->job.n_statements && sql_was_refused(s) && transact(s, q, run_action) &&
-               end_sessions(s, q);
+               RUN(s, "SELECT rolcanlogin FROM pg_catalog.pg_roles WHERE oid = %s", q->oid) &&
+               (is_true(s) ? sql_fail(s, DATABASE_REFUSED,
+                                      SQL_NOT_BLOCKED "the statements must drop it or set NOLOGIN")
+                           : end_sessions(s, q));
     bool ended = end_sessions(s, q);
     struct database_result of_sessions = s->result;
     if (!ended || !s->job.n_statements)
@@ -304,8 +307,14 @@ static bool act_postgres(struct sql_session *s)
         return transact(s, &q, run_action);
     if (!RUN(s, "SELECT oid FROM pg_catalog.pg_roles WHERE rolname = %s", q.literal))
         return false;
+    /* The sessions of a dropped role have no name. They may be another role's, so they stay. */
     if (!s->rows.len)
-        return true;
+        return run(s, "SELECT pid FROM pg_catalog.pg_stat_activity "
+                      "WHERE usesysid IS NOT NULL AND usename IS NULL") &&
+               (!s->rows.len || sql_fail(s, DATABASE_REFUSED,
+                                         "the account is gone, but these sessions of dropped roles "
+                                         "may be its own; end them with pg_terminate_backend: %.*s",
+                                         SPAN_ARG(buf_all(&s->rows))));
     q.oid = arena_text(&s->arena, span_of(s->rows.data, s->rows.len - 1));
     return s->job.action == DATABASE_DROP ? drop(s, &q) : end_sessions(s, &q);
 }

@@ -41,6 +41,7 @@ static inline bool sql_was_refused(const struct sql_session *s)
 /* A session that was told to end is awaited for this many polls. */
 enum { SQL_POLLS_MAX = 100 };
 #define SQL_POLL_SECONDS "0.05"
+#define SQL_NOT_BLOCKED "the account may still log in: "
 #define SQL_SESSIONS_REMAIN "%s is blocked, but its open sessions "
 #define SQL_ACCOUNT_REMAINS "the account is blocked and has no sessions, but still exists: %s"
 
