@@ -468,9 +468,9 @@ static enum err await_retirement(struct database_call *c, const struct rotation 
     if (!r->error.len && await_engine(c))
         return ERR_OK;
     return FAIL(c, ERR_DATABASE_FAILED,
-                "account %.*s may still be in use, and the server keeps trying: %s",
-                SPAN_ARG(r->accounts[!r->active]),
-                r->error.len ? arena_text(c->arena, r->error) : "see confman rotation get");
+                "account %.*s may still be in use, and the server keeps trying, so see confman "
+                "rotation get before you confirm again%s%.*s",
+                SPAN_ARG(r->accounts[!r->active]), r->error.len ? ": " : "", SPAN_ARG(r->error));
 }
 
 static enum err run_rotation(struct database_call *c)
