@@ -70,7 +70,8 @@ class MariaDBTest(jobs.DriverCase):
     def test_statements_that_miss_the_account_do_not_end_it(self) -> None:
         login, miss = ("guesser", "secret"), "DROP USER IF EXISTS '{{name}}'"
         self.database.sql("CREATE USER guesser IDENTIFIED BY 'secret', near@'127.%' IDENTIFIED BY "
-                          "'secret'; GRANT CREATE USER, PROCESS, CONNECTION ADMIN ON *.* TO guesser")
+                          "'secret'; GRANT CREATE USER, PROCESS, CONNECTION ADMIN ON *.* "
+                          "TO guesser")
         self.assertIn("GRANT SELECT ON mysql.user TO guesser",
                       self.expect("refused", DROP, "near", "", miss, login=login))
         self.database.sql("GRANT SELECT ON mysql.user TO guesser; "
