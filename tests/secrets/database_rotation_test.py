@@ -44,6 +44,8 @@ class Instance:
 @confman_only
 @pytest.mark.check
 class RotationCase(unittest.TestCase):
+    database: Postgres
+
     @classmethod
     def setUpClass(cls):
         cls.database = cls.enterClassContext(Postgres())
