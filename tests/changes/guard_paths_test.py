@@ -802,8 +802,7 @@ class LateGuardTest(unittest.TestCase):
 
         def write(value):
             self.call("POST", "txn", {"changes": [dict(override, environment="base", value=value)]})
-        for change, before in ((override, OFF_FLAG), (override, off), (parent, OFF_FLAG),
-                               (parent, off)):
+        for change, before in ((override, OFF_FLAG), (override, off), (parent, OFF_FLAG)):
             write(dict({"state": "ENABLED"}, **before))
             path = "drafts/%d" % self.call("POST", "drafts", {"changes": [change]})["id"]
             self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
@@ -811,6 +810,7 @@ class LateGuardTest(unittest.TestCase):
             self.assertEqual(len(self.call("GET", path)["conflicts"]), 1)
             self.assertIn("switched off", str(self.call("POST", path + ":publish", {}, "conflict")))
             self.call("POST", path + ":cancel", {})
+        self.call("POST", "drafts", {"changes": [parent]}, "flag_off")
         self.call("PUT", path, {"changes": [override]})
         self.call("POST", path + ":publish", {})
 

@@ -20,7 +20,7 @@ async function remove(name, guard) {
   for (const x of [`${name}-prod`, name]) {
     await api("POST", `import?format=json&replace=true&prefix=&environment=${x}`, {});
     for (const flag of (await api("GET", `flags?own=true&environment=${x}`)).flags)
-      await api("DELETE", `flags/${flag.name}?environment=${x}`);
+      await api("DELETE", `flags/${flag.name}?environment=${x}&force=true`);
     await api("DELETE", `environments/${x}`);
   }
 }
@@ -104,9 +104,8 @@ module.exports = {
     await guard("big-", { flags: true, approvals: 1 });
     const page = await open("#/flags?show=big/big-prod");
     await page.hit("big-id in big", "switch");
-    await page.see("the flag has no off variant");
     await page.confirm("Switch off");
-    await page.see("fallback in code");
+    await page.see("big-id is off in big.");
     assert.ok((await (await fetch(url)).text()).includes(variants));
     await close(page);
     await remove("big", "big-");
