@@ -256,8 +256,12 @@ def judge_last_wave(m):
 
 
 def settle(m):
-    """Returns the state after a rollout has reacted to its clients."""
+    """Returns the state after a rollout has reacted to its clients, and schedules to their users."""
     m = m.copy()
+    for name, draft in m.drafts.items():
+        user = m.users.get(draft.scheduler)
+        if draft.state == "scheduled" and (not user or user.disabled):
+            m.drafts[name] = draft._replace(state="failed")
     if any(m.is_in_rollout(app) and m.is_refused_by(app) for app in APPS):
         m.end_rollout(done=False)
     elif m.rollout and m.rollout.reaches_all:

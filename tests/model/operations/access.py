@@ -89,9 +89,6 @@ class EndUser(Step):
         else:
             m.refuse(owners(m) == [self.user], "last owner")
             del m.users[self.user]
-        for name, draft in m.drafts.items():
-            if draft.state == "scheduled" and draft.scheduler == self.user:
-                m.drafts[name] = draft._replace(state="failed")
 
     def rest(self, c):
         if self.disable:

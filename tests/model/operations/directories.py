@@ -12,6 +12,7 @@ class Directory(NamedTuple):
     files: dict
     exported: dict
     applied: frozenset
+    is_new: bool = True     # What was applied before this export no longer counts for it.
 
 
 def owned(m, project):
@@ -69,6 +70,8 @@ class ApplyDirectory(Step):
         if self.project not in m.directories or not self.files(m):
             raise Skip
         directory, files = m.directories[self.project], self.files(m)
+        if directory.is_new:
+            directory = directory._replace(applied=frozenset(), is_new=False)
         writes = {key: None for key, value in owned(m, self.project).items()
                   if self.prune or key in directory.applied or
                   same(directory.exported.get(key), value)}
