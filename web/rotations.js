@@ -29,9 +29,12 @@ function summaryOf(r) {
   return ["good", r.next ? `Next: ${clock(r.next)}` : "On request"];
 }
 
-/** @type {(r: Rotation, action: string) => Promise<any>} */
-const send = ({ namespace, path }, action) =>
-  call("POST", `/v1/rotations/${escapePath(path)}?${queryOf({ namespace, action })}`, {});
+/** @type {(r: Rotation, action: string, account?: string) => Promise<any>} */
+const send = ({ namespace, path }, action, account) =>
+  call("POST", `/v1/rotations/${escapePath(path)}?${queryOf({ namespace, action, account })}`, {});
+
+/** @param {Rotation} r */
+const oldAccount = (r) => r.accounts.find((name) => name !== r.account);
 
 /** @param {Rotation} r */
 const rotateNow = (r) =>
@@ -53,8 +56,11 @@ const confirmRetirement = (r) =>
     title: `Retire the old password of ${r.path}?`,
     action: "Retire",
     danger: true,
-    body: h("p", {}, "Instances that still use it lose their connections to the database."),
-    submit: () => send(r, "confirm").then(() => note("The old password is retired.")),
+    body: h("p", {}, `Instances that still use ${oldAccount(r)} lose their database connections.`),
+    submit: () =>
+      send(r, "confirm", oldAccount(r)).then((done) =>
+        note(`The sessions of ${done.retired} have ended.`),
+      ),
   });
 
 /** @type {(r: Rotation, changed: () => any) => HTMLElement} */

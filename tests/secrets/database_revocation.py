@@ -13,6 +13,7 @@ import pytest
 from lib import database_jobs as jobs
 from lib.databases import ADMIN, ADMIN_PASSWORD, MariaDB, MySQL, Postgres, Postgres17, Session
 from lib.node import ROOT, wait_until
+from lib.seal import sealed_node
 from lib.vault_databases import CREATE, issue, leases, mount
 from lib.vault_servers import Confman
 
@@ -135,6 +136,60 @@ def test_a_scheduled_retirement_keeps_sessions_until_it_is_confirmed(
             assert pool.runs(READ) and not db.logs_in(login["username"], login["password"])
             root.native("POST", "rotations/db?action=confirm")
             assert not pool.runs(READ)
+
+
+@pytest.mark.parametrize("changed", [False, True])
+@pytest.mark.parametrize("state", ["idle", "waiting", "requested"])
+def test_the_runbook_ends_a_leaked_password(prepared: tuple[Any, str, str], state: str,
+                                            changed: bool) -> None:
+    db, url, _ = prepared
+    steps = re.findall(r"^confman (rotation .*)", Path(ROOT, "docs/runbooks/leak.md").read_text(),
+                       re.M)
+    with sealed_node() as node, contextlib.ExitStack() as stack:
+        def run(command: str) -> str:
+            done = node.cli.run(*command.split())
+            assert done.returncode == 0, (command, done.stdout, done.stderr)
+            return str(done.stdout)
+
+        def published() -> tuple[str, str]:
+            login = node.rest.must("GET", "/v1/secrets/db")["data"]
+            return login["username"], login["password"]
+
+        node.rest.put("databases/main", dict(url=url, user=ADMIN, password=ADMIN_PASSWORD))
+        run("rotation set db --database main --accounts shop_a,shop_b")
+        run("rotation confirm db")
+        leaked = [published()]
+        sessions = [stack.enter_context(db.session(*leaked[0]))]
+        run("rotation run db")
+        leaked.append(published())
+        sessions.append(stack.enter_context(db.session(*leaked[1])))
+        if state == "idle":
+            run("rotation set db --grace 0s")
+            wait_until(lambda: ": idle" in run("rotation get db"), 60, "idle")
+            run("rotation set db --grace 1h")
+        assert all(session.runs(READ) for session in sessions)
+        if changed:
+            clause = "PASSWORD" if db.driver == "postgres" else "IDENTIFIED BY"
+            db.sql(f"ALTER USER shop_b {clause} 'by hand'")
+        if state == "requested":
+            assert "is requested" in run("rotation run db")
+
+        said = [run(step) for step in steps]
+        assert "account shop_b" in said[0] and "sessions of shop_a have ended" in said[1]
+        assert "sessions of shop_b have ended" in said[3]
+        assert state == "requested" or "shop_a is published" in said[3]
+        assert not any(session.runs(READ) for session in sessions)
+        assert not any(db.logs_in(*login) for login in [*leaked, ("shop_b", "by hand")])
+        assert db.logs_in(*published())
+
+
+def test_resume_lists_a_blocked_account(prepared: tuple[Any, str, str]) -> None:
+    db, url, _ = prepared
+    db.sql("CREATE USER v_lost " + ("NOLOGIN" if db.driver == "postgres" else "ACCOUNT LOCK"))
+    with contextlib.closing(Confman()) as root:
+        root.native("PUT", "databases/main", url=url, user=ADMIN, password=ADMIN_PASSWORD)
+        listed = root.native("POST", "databases/main?action=resume")["unknown_accounts"]
+        assert "v_lost" in listed and "pg_monitor" not in listed
 
 
 def test_a_barred_account_is_not_taken_for_a_changed_password(

@@ -212,19 +212,20 @@ class RotationTest(RotationCase):
         self.begin(grace="1h").check_returncode()
         leaked = self.login()
         self.database.sql(f"ALTER ROLE {self.b} PASSWORD 'by hand'")
-        self.node.cli.run("rotation", "run", "db")
-        self.await_status(rotations=2, account=self.b, state="waiting", requested=False)
+        self.node.cli.run("rotation", "run", "db").check_returncode()
+        self.await_status(rotations=2, account=self.b, state="waiting", requested=True)
         self.assertEqual([self.works(x) for x in (leaked, self.login(), (self.a, "first"))],
                          [False, True, True])
         self.node.cli.run("rotation", "confirm", "db").check_returncode()
-        self.await_status(state="idle")
+        self.await_status(rotations=3, account=self.a)
+        self.node.cli.run("rotation", "confirm", "db").check_returncode()
         # A new leader checks the password at once, and not after five minutes.
         leaked = self.login()
         for account in self.a, self.b:
             self.database.sql(f"ALTER ROLE {account} PASSWORD 'by hand'")
         self.node.stop()
         self.node.start()
-        self.await_status(rotations=3, account=self.a)
+        self.await_status(rotations=4, account=self.b)
         self.assertEqual((self.works(leaked), self.works(self.login())), (False, True))
 
     def test_a_rejected_host_does_not_cost_the_password(self) -> None:
@@ -260,6 +261,11 @@ class RotationTest(RotationCase):
             self.await_status(state="retiring", account=self.b, requested=True)
             self.database.sql(f"REVOKE {ADMIN} FROM {self.a}")
             self.await_status(state="waiting", account=self.a)
+            self.assertIn(f"the old account is {self.b}, not {self.a}",
+                          self.node.cli.run("rotation", "confirm", "db", self.a).stderr)
+            for account in "", "stranger":
+                self.assertTrue(self.node.cli.run("rotation", "confirm", "db", account).returncode)
+            self.node.rest.expect(400, "POST", "/v1/rotations/db?action=rotate&account=" + self.b)
             self.assertEqual((leaked.runs("SELECT 1"), application.runs("SELECT 1")), (False, True))
 
     def test_confirm_promises_no_end_of_sessions_during_the_upgrade(self) -> None:

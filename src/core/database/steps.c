@@ -81,7 +81,7 @@ repair_in_place(const struct rotation *r, const struct rotation_facts *f, struct
     if (m->repair == REPAIR_SET) {
         struct rotation_step s = publish_new(r, f, r->active);
         s.next.confirmed = r->confirmed;
-        s.next.requested = false;
+        s.next.requested = r->requested || r->phase == ROTATION_PREPARING;
         return s;
     }
     if (!is_quiet(r, f, m))
@@ -161,7 +161,7 @@ static void follow(const struct rotation *r, const struct rotation_facts *f,
 {
     uint64_t idle = hash_bytes(r->passwords[!r->active], r->phase);
     uint64_t active = hash_bytes(r->passwords[r->active], (uint64_t)r->count);
-    bool asked = r->phase == ROTATION_WAITING && (r->requested || r->confirmed);
+    bool asked = r->phase == ROTATION_WAITING && (r->requested || r->confirmed) && !r->error.len;
     if (idle != m->idle_stamp) {
         bool is_new = m->is_spent;
         m->has_ended = false;
@@ -171,11 +171,14 @@ static void follow(const struct rotation *r, const struct rotation_facts *f,
         /* The original cluster may have published the next password of a backup. */
         m->is_spent = !is_new && is_resuming(r, f) && !rotation_is_for_admin(r);
     }
+    /* An operator may be reacting to a leak, and may have changed the password already. Each
+     * request clears the error, and allows one more repair. */
+    if (asked && !m->was_asked && !m->repair) {
+        m->verify_ms = 0;
+        m->has_repaired = false;
+    }
     if (active != m->active_stamp)
         m->repair = m->repair == REPAIR_STORING ? REPAIR_STORED : REPAIR_NONE;
-    /* An operator may be reacting to a leak, and may have changed the password already. */
-    if (asked && !m->was_asked)
-        m->verify_ms = 0;
     m->idle_stamp = idle;
     m->active_stamp = active;
     m->was_asked = asked;
@@ -226,10 +229,10 @@ static bool on_verified(const struct rotation *r, struct rotation_memory *m,
     m->active_works = outcome == ROTATION_OK;
     /* If a new password was refused too, the account is locked or this member may not log in.
      * Further passwords would only disturb the applications. */
-    if (outcome == ROTATION_LOGIN_REFUSED && (!m->has_repaired || r->requested)) {
+    if (outcome == ROTATION_LOGIN_REFUSED && !m->has_repaired) {
         m->repair = REPAIR_NEEDED;
         m->has_repaired = true;
-        return true;
+        return false; /* only a failed repair is an error */
     }
     if (m->active_works) {
         m->has_repaired = false;

@@ -308,6 +308,31 @@ TEST(rotation_replaces_the_password_of_a_locked_account_only_once)
     }
 }
 
+TEST(rotation_keeps_a_request_through_a_repair_and_repairs_once_for_each)
+{
+    begin(1, "secret/n/p", true);
+    w.r.period_ms = 0;
+    w.r.grace_ms = INT64_MAX;
+    run(10);
+    w.database[0] = PASSWORDS;
+    w.r.requested = true;
+    for (int i = 0; i < STEPS; i++) {
+        step();
+        EXPECT(w.r.requested && !w.r.error.len);
+    }
+    EXPECT(w.r.count == 2 && works(w.published));
+    w.is_locked = true;
+    for (int count = 3; count <= 4; count++) {
+        w.r.error = SPAN_NONE;
+        run(3 * STEPS);
+        EXPECT(w.r.count == count && w.r.requested && w.r.error.len);
+    }
+    w.is_locked = false;
+    w.r.confirmed = true;
+    run(STEPS);
+    EXPECT(w.r.count == 5 && w.r.active == 1 && !w.r.requested);
+}
+
 /* After two homes have written, the secret can be one rotation ahead of the record. */
 TEST(rotation_keeps_a_password_that_only_the_secret_has)
 {

@@ -175,10 +175,11 @@ static bool run_action(struct sql_session *s, const struct quoted *q)
         { "(PASSWORD" SQL_SPACE "(E?'+|[$][$]))" SQL_PASSWORD, q->verifier }, { 0 }
     };
     if (action == DATABASE_LIST_ACCOUNTS)
-        return RUN(s,
-                   "SELECT rolname FROM pg_roles WHERE rolcanlogin AND strpos(rolname, %s) = 1 "
-                   "AND NOT rolsuper AND strpos(rolname, chr(10)) = 0 ORDER BY 1",
-                   q->literal);
+        return RUN(
+            s,
+            "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_' AND strpos(rolname, %s) = 1 "
+            "AND NOT rolsuper AND strpos(rolname, chr(10)) = 0 ORDER BY 1",
+            q->literal);
     if (s->job.n_statements)
         return sql_run_templates(s, rewrites, run);
     if (action == DATABASE_SET_PASSWORD)

@@ -32,6 +32,7 @@ struct database_call {
     struct span accounts;  /* that the probe has listed */
     bool writing, written; /* the requested change, as opposed to a missing key */
     int64_t awaited_count, deadline_ms;
+    struct span retiring; /* the account that the confirmation ends */
 };
 
 #define FAIL(c, e, ...) ((c)->detail = arena_format((c)->arena, __VA_ARGS__), e)
@@ -442,6 +443,12 @@ static enum err confirm(struct database_call *c, struct rotation r)
     struct txn t = { .arena = &c->node->turn };
     if (!rotation_has_two_accounts(&r) || r.phase == ROTATION_PREPARING)
         return commit(c, &t, "no old password waits to be retired");
+    c->retiring = arena_copy(c->arena, r.accounts[!r.active]);
+    if (c->asked->retiring.len && !span_equal(c->asked->retiring, c->retiring))
+        return FAIL(c, ERR_DATABASE_CONFLICT,
+                    "the old account is %.*s, not %.*s, so nothing has changed; %.*s is published",
+                    SPAN_ARG(c->retiring), SPAN_ARG(c->asked->retiring),
+                    SPAN_ARG(r.accounts[r.active]));
     /* A database with a password history would refuse the same password a second time. */
     enum err e = r.phase == ROTATION_IDLE
                      ? database_encrypt_new_password(c->node, r.database, &r.passwords[!r.active])
@@ -468,9 +475,9 @@ static enum err await_retirement(struct database_call *c, const struct rotation 
     if (!r->error.len && await_engine(c))
         return ERR_OK;
     return FAIL(c, ERR_DATABASE_FAILED,
-                "account %.*s may still be in use, and the server keeps trying, so see confman "
-                "rotation get before you confirm again%s%.*s",
-                SPAN_ARG(r->accounts[!r->active]), r->error.len ? ": " : "", SPAN_ARG(r->error));
+                "account %.*s may still be in use, and the server keeps trying, so name this "
+                "account if you confirm again%s%.*s",
+                SPAN_ARG(c->retiring), r->error.len ? ": " : "", SPAN_ARG(r->error));
 }
 
 static enum err run_rotation(struct database_call *c)
@@ -496,6 +503,7 @@ static enum err run_rotation(struct database_call *c)
             return ERR_OK;
         struct jsonw *w = http_begin_json_response(c->arena);
         write_rotation(c, r, c->resources[0].key, w);
+        jsonw_put_text_if_set(w, "retired", c->retiring);
         return finish(c, w);
     }
     if (verb == DATABASE_ASK_ROTATE) {

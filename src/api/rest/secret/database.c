@@ -18,6 +18,8 @@ static enum err take_parameter(void *context, struct span name, struct span valu
     else if (span_is(name, "force") && q->of_rotation && q->verb == DATABASE_ASK_DELETE &&
              (span_is(value, "true") || span_is(value, "false")))
         q->force = span_is(value, "true");
+    else if (span_is(name, "account") && database_is_account(value))
+        q->retiring = value;
     else if (!span_is(name, "action"))
         return ERR_BAD_REQUEST;
     else if (span_is(value, "rotate"))
@@ -38,10 +40,12 @@ static enum err begin(const struct http_request *http, struct arena *arena, stru
               : span_is(http->method, "DELETE") ? DATABASE_ASK_DELETE
                                                 : read;
     if (http_query_each(arena_copy(arena, http->query), arena, take_parameter, q) == ERR_OK &&
-        span_is(http->method, "POST") == (q->verb >= DATABASE_ASK_ROTATE))
+        span_is(http->method, "POST") == (q->verb >= DATABASE_ASK_ROTATE) &&
+        (!q->retiring.len || q->verb == DATABASE_ASK_CONFIRM))
         return ERR_OK;
-    return BAD(q->of_rotation ? "the parameters are namespace, force=true for a DELETE, and "
-                                "action=rotate or action=confirm for a POST"
+    return BAD(q->of_rotation ? "the parameters are namespace, force=true for a DELETE, "
+                                "action=rotate or action=confirm for a POST, and account=NAME "
+                                "with action=confirm"
                               : "a POST needs action=rotate or action=resume, and there are no "
                                 "other parameters");
 }

@@ -17,6 +17,7 @@ struct database_request {
     enum database_verb verb;
     bool of_rotation;
     bool force; /* stops a rotation although that may break logins */
+    struct span retiring; /* if set, a confirmation may end only this account */
     bool has_version;
     int64_t version; /* that the database's record must have; 0 if it must not exist */
     /* The fields that the request gives. The password is not encrypted. An omitted text is

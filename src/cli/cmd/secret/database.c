@@ -285,6 +285,8 @@ static void print_rotation(const json_t *r)
     putchar('\n');
     if (jsonr_get_bool(r, "requested"))
         puts("  the next rotation is requested, and starts as soon as it is safe");
+    else if (span_is(jsonr_get_text(r, "state"), "preparing"))
+        puts("  the next rotation has started, and has not published its password yet");
     else if (json_object_get(r, "next"))
         print_template("  next rotation: {next}\n", r);
     if (json_object_get(r, "grace_ends"))
@@ -363,9 +365,12 @@ static const struct cli_verb rotation_verbs[] = {
       .method = "POST", .path = "/v1/rotations/$1*?action=rotate&namespace", .patient = true,
       .text = "publish the next password, as soon as the old one is retired",
       .options = { &opt_folder, &opt_namespace }, .would = "rotate the password in secret $1" },
-    { "confirm PATH", VERB_DESTROYS, .names = { NAMES_SECRET, .arg = 1 }, .method = "POST",
-      .path = "/v1/rotations/$1*?action=confirm&namespace", .says = "OK", .patient = true,
-      .text = "retire the old password now, and end the sessions of its account",
+    { "confirm PATH [ACCOUNT]", VERB_DESTROYS, .names = { NAMES_SECRET, .arg = 1 },
+      .method = "POST", .path = "/v1/rotations/$1*?action=confirm&namespace&account=$2",
+      .print = print_rotation, .patient = true,
+      .says = "the sessions of {retired} have ended, and {account} is published",
+      .text = "retire the old password now, and end the sessions of its account; refused if that "
+              "is not ACCOUNT",
       .options = { &opt_folder, &opt_namespace },
       .would = "retire the old password of secret $1 and end its sessions, even if applications "
                "use it" },
