@@ -405,7 +405,7 @@ const review = (c, objection) =>
     danger: Boolean(objection),
     submit: async () => {
       const force = Boolean(objection || c.superseded || c.may_undo_revocation);
-      const query = queryOf({ region: "*", force, seen: c.newest_stamp });
+      const query = queryOf({ region: "*", force, unchanged_since: c.newest_stamp });
       try {
         await call("POST", `/v1/conflicts/${c.id}:restore?${query}`, {});
       } catch (/** @type {any} */ e) {
@@ -476,8 +476,7 @@ async function restoreAll(writes) {
     }
     try {
       const force = Boolean(earlier) && !c.may_undo_revocation;
-      const since = earlier ? { unchanged_since: earlier.stamp } : { seen: c.stamp };
-      const query = queryOf({ region: "*", force, ...since });
+      const query = queryOf({ region: "*", force, unchanged_since: (earlier ?? c).stamp });
       restored.set(c.key, await call("POST", `/v1/conflicts/${c.id}:restore?${query}`, {}));
       done++;
     } catch (/** @type {any} */ e) {

@@ -1,5 +1,8 @@
 """Rollouts while a region is lost, and rollbacks, the timeline and conflicts after its return."""
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
 from typing import Any
 
 import pytest
@@ -78,6 +81,36 @@ def test_the_other_gates_and_regions_still_count(three: Federation) -> None:
     eventually(lambda: "has not heard from it since it started" in us.cli("region", "status"))
     path = roll_out(us, "a", "better")
     eventually(lambda: "region ap is silent" in str(us.get(path)))
+
+
+def test_a_region_that_fails_after_an_idle_failover_is_not_lost(three: Federation) -> None:
+    eu, us, ap = three.regions
+    eu.door.kill()
+    us.cli("region", "failover", "us")
+    eventually(lambda: us.count("confman/resolved/ap/move"))
+    ap.door.kill()
+    us.door.kill()
+    us.door.start().wait_ready()
+    client_of(three, us)
+    path = roll_out(us, "a", "new")
+    eventually(lambda: "region ap is silent" in str(us.get(path)))
+    assert "region eu" not in str(us.get(path))
+
+
+def test_a_join_is_no_late_write() -> None:
+    with Federation(args=QUICK, eu=1, us=1) as federation:
+        eu, us = federation.ready()
+        eu.do("PUT", "config/app/a", dict(value="first"))
+        old = time.time() + 2.5  # Time passes until the write would be late.
+        eventually(lambda: time.time() > old)
+        federation.join()
+        eventually(lambda: all(r.get("regions")["upgraded"] for r in federation.regions))
+        revision = us.door.revision()
+        eu.do("PUT", "config/app/a", dict(value="second"))
+        federation.settle()
+        assert us.get("timeline?late=true")["items"] == []
+        us.cli("rollback", str(revision), "app/a", "--consistency", "local")
+        assert eu.get("config/app/a")["value"] == "first"
 
 
 def test_a_restarted_member_does_not_understate_the_loss(two: Federation) -> None:
@@ -179,7 +212,7 @@ def test_a_restore_replaces_only_what_was_seen_and_keeps_it(two: Federation) -> 
     assert "restored: 0, left: 2" in eu.cli("region", "restore-all", "eu", status=1)
     pool = conflicts("moved")["p/pool"]
     us.do("PUT", "keys/p/pool", "444")
-    target = f"conflicts/{pool['id']}:restore?region=*&force=true&seen="
+    target = f"conflicts/{pool['id']}:restore?region=*&force=true&unchanged_since="
     assert eu.ask("POST", target + pool["newest_stamp"]).status == 412
     assert us.ask("GET", "keys/p/pool").body == b"444"
     eu.do("POST", target + conflicts("moved")["p/pool"]["newest_stamp"])
@@ -187,7 +220,57 @@ def test_a_restore_replaces_only_what_was_seen_and_keeps_it(two: Federation) -> 
     assert us.ask("GET", "keys/p/pool").body == b"111"
     assert "lost" in us.cli("secret", "get", "db", "--field", "password")
     assert len(conflicts("replaced")) == 2
+    report = eu.cli("region", "recover")
+    assert "left: 0" in report and "review" not in report
     for kept in conflicts("replaced").values():
         us.cli("region", "restore", kept["id"], "--force")
     assert us.ask("GET", "keys/p/pool").body == b"444"
     assert "newer" in us.cli("secret", "get", "db", "--field", "password")
+
+
+def test_a_removed_secret_is_erased_from_what_a_restore_kept(two: Federation) -> None:
+    eu, us = two.regions
+    eu.cli("secret", "put", "db", "password=first")
+    two.settle()
+    with two.without(eu):
+        eu.cli("secret", "put", "db", "password=lost")
+        us.cli("region", "failover", "us")
+        us.cli("secret", "put", "db", "password=newer")
+    us.cli("region", "restore-all", "eu", "--force")
+    kept, = us.get("conflicts")["items"]
+    assert kept["why"] == "replaced" and "won" not in kept
+    us.cli("secret", "remove", "db")
+    assert "force" in us.cli("region", "restore", kept["id"], status=1)
+    eventually(lambda: us.get("conflicts/" + kept["id"])["summary"].count("(destroyed)") == 2)
+    us.cli("region", "restore", kept["id"], "--force")
+    assert "newer" not in us.cli("secret", "get", "db", "--field", "password", status=1)
+
+
+def test_a_restore_among_writers_keeps_at_most_one_value(two: Federation) -> None:
+    eu, us = two.regions
+    eu.cli("region", "share", "p/", "home")
+    two.settle()
+    with two.without(eu):
+        for value in range(10):
+            eu.do("PUT", "keys/p/pool", str(value))
+        us.cli("region", "failover", "us")
+        us.do("PUT", "keys/p/pool", "won")
+    done = Event()
+
+    def write() -> None:
+        while not done.is_set():
+            us.do("PUT", "keys/p/pool", "busy")
+
+    def count_kept() -> int:
+        return sum(c["why"] == "replaced" for c in us.get("conflicts")["items"])
+    with ThreadPoolExecutor() as pool:
+        writers = [pool.submit(write) for _ in range(4)]
+        try:
+            for lost in us.get("conflicts")["items"]:
+                before = count_kept()
+                answer = us.ask("POST", f"conflicts/{lost['id']}:restore?force=true")
+                assert answer.status in (200, 412) and count_kept() <= before + 1
+        finally:
+            done.set()
+    for writer in writers:
+        writer.result()

@@ -9,7 +9,7 @@ import unittest
 
 import pytest
 
-from lib.cluster import Cluster
+from lib.cluster import TOKEN, Cluster
 from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
 from lib.events import Events
 from lib.node import confman_only, free_port, wait_until
@@ -522,6 +522,29 @@ class RegionsTest(RotationCase):
         self.node = eu.door
         self.assertEqual(self.login(), login)
         self.await_status(state="idle")
+
+    def test_a_restored_home_releases_no_password_to_a_restored_region(self) -> None:
+        self.begin().check_returncode()
+        self.await_status(state="idle")
+        self.all.settle()
+        for r in self.all.regions:
+            r.cli("snapshot", "save", f"{self.all.folder}/{r.name}.snap")
+        for r in self.all.regions:
+            r.door.kill()
+        for r in self.all.regions:
+            m = r.door
+            m.wipe()
+            m.cli.run("snapshot", "restore", f"{self.all.folder}/{r.name}.snap", "--data-dir",
+                      m.data, "--name", m.name, "--initial-cluster", f"{m.name}={m.peer}",
+                      "--initial-cluster-token", TOKEN).check_returncode()
+            m.start().wait_ready()
+        eventually(lambda: self.us.ask("PUT", "config/probe", dict(value=1)).status < 300)
+        self.all.settle()
+        self.us.cli("region", "failover", "us")
+        self.assertIn("database resume", self.us.cli("secret", "get", "db", status=1))
+        self.us.cli("database", "resume", "main")
+        self.node = self.us.door
+        self.assertTrue(self.works(self.login()))
 
     def test_conflicts_of_a_rotation_are_not_restored(self):
         self.begin().check_returncode()

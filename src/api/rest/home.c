@@ -1,6 +1,8 @@
 /* Decides which REST requests belong to the home region, and rewrites them for forwarding. */
 #include "api/rest/change/change.h"
 #include "core/arrival/arrival.h"
+#include "core/machine/machine.h"
+#include "core/region/outage.h"
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/mesh.h"
 #include "api/rest/service/service.h"
@@ -82,7 +84,7 @@ static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv
 /* Converts a rollback's target revision to a time, because a revision is valid only in its own
  * region and a time is valid in all. Returns a time at which all keys of the rollback had the
  * values that they had at that revision, or 0 if the history shows no such time. */
-static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
+static int64_t time_of_revision(const struct change_set *c, const struct kv *kv, bool has_moved)
 {
     enum { VERSIONS_MAX = 100 }; /* maximum number of versions examined per key */
     const struct kv_version *v[VERSIONS_MAX];
@@ -91,8 +93,8 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
         size_t n = kv_distinct_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
         for (; k < n && v[k]->mod_revision > c->revision; k++)
             after = kv_updated_ms(v[k]) < after ? kv_updated_ms(v[k]) : after;
-        /* The home may have applied a late write in another order. */
-        for (size_t j = 0; j <= k && j < n; j++)
+        /* A new home may have applied a late write in another order. */
+        for (size_t j = 0; has_moved && j <= k && j < n; j++)
             if (arrival_ms(kv, v[j]->mod_revision, 0))
                 return 0;
         if (k < n)
@@ -112,7 +114,7 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
  * belongs to. A read returns this region's revisions, but a forwarded write returns the home
  * region's. So this fails unless the request has ?consistency=local, which declares that the
  * revision is this region's. */
-static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
+static enum err rollback_by_time(const struct rest_call *c, const struct machine *m,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)
 {
@@ -122,7 +124,8 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
               "show local revisions, writes return the home's)";
     if (c->consistency != CONSISTENCY_LINEARIZABLE)
         return ERR_REGION_ELSEWHERE;
-    int64_t at_ms = time_of_revision(c->change, kv);
+    int64_t at_ms =
+        time_of_revision(c->change, m->kv, region_home_moved_ms(m->regions, KEYS_RESERVED) != 0);
     *detail = "this revision cannot be translated for the home region: give a time or a version";
     if (!at_ms)
         return ERR_REGION_ELSEWHERE;
@@ -136,16 +139,16 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
     return e;
 }
 
-enum err rest_translate_revisions(const struct rest_call *c, const struct kv *kv,
+enum err rest_translate_revisions(const struct rest_call *c, const struct machine *m,
                                   struct arena *arena, struct http_request *http,
                                   const char **detail)
 {
     if (!c->change || c->consistency == CONSISTENCY_HOME)
         return ERR_OK;
     if (c->change->draft && c->change->draft->revision)
-        return draft_by_edit(c->change->draft, kv, arena, http, detail);
+        return draft_by_edit(c->change->draft, m->kv, arena, http, detail);
     if (c->route == ROUTE_ROLLBACK && c->change->revision)
-        return rollback_by_time(c, kv, arena, http, detail);
+        return rollback_by_time(c, m, arena, http, detail);
     return ERR_OK;
 }
 

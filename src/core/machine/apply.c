@@ -627,11 +627,12 @@ bool machine_has_caught_up(const struct machine *m, uint64_t cluster)
 }
 
 /* True if this region was restored, and has only now got the present state from its home. */
-static bool has_just_caught_up(const struct machine *m)
+static bool has_just_caught_up(const struct machine *m, struct arena *arena)
 {
     uint64_t cluster = journal_get_cluster_id(m->journal);
     return m->restored_ms && region_cluster_id(m->region) == cluster &&
-           region_follows_other_home(m->region) && !machine_has_caught_up(m, cluster);
+           !machine_has_caught_up(m, cluster) &&
+           region_has_passwords_of_live_home(m->region, arena);
 }
 
 /* Adds this region's own records of an outage to the transaction of a region command, which it
@@ -643,9 +644,10 @@ static bool record_outage(struct apply *a, bool is_open)
         return is_open;
     /* A home gets such writes only from a former home, so they are all late. */
     bool is_home = region_get_key_placement(m->regions, KEYS_RESERVED).may == REGION_WRITABLE;
-    if (is_open)
+    /* What a region copies when it first joins is not late. */
+    if (is_open && (!region_is_joining(m->region) || kv_get(m->kv, MACHINE_REJOIN_KEY, 0)))
         arrival_record(m->kv, a->command->now_ms, is_home ? 1 : ARRIVAL_LATE_MS, a->arena);
-    if (!has_just_caught_up(m))
+    if (!has_just_caught_up(m, a->arena))
         return is_open;
     if (!is_open)
         begin(a);

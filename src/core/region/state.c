@@ -490,11 +490,29 @@ int64_t region_ms_to_wait_for_future_timestamp(const struct region_state *s, uin
     return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;
 }
 
-bool region_follows_other_home(const struct region_state *s)
+bool region_is_joining(const struct region_state *s)
+{
+    const struct region_prefix_rule *rule =
+        region_find_prefix_rule_for_key(s->table, REGION_OWN_RULE);
+    return !rule || regions_local_region_is_joining_group(s->table, AUTH_GROUP) ||
+           !region_is_initial_sync_done(s->table, rule);
+}
+
+struct span region_note_key(struct span region, const char *note, struct arena *arena)
+{
+    return ARENA_JOIN(arena, keys_prefix(KEYS_RESOLVED), region, SPAN("/"), span_text(note));
+}
+
+bool region_has_passwords_of_live_home(const struct region_state *s, struct arena *arena)
 {
     struct region_key_placement place = region_get_key_placement(s->table, REGION_OWN_RULE);
-    return place.may == REGION_ELSEWHERE && !s->table->renewing &&
-           region_find_index_by_name(state_table(s), place.home) >= 0 &&
-           !regions_local_region_is_joining_group(s->table, AUTH_GROUP) &&
-           !region_is_catching_up(s, AUTH_GROUP);
+    if (place.may != REGION_ELSEWHERE || region_is_catching_up(s, AUTH_GROUP))
+        return false;
+    const struct kv_version *v =
+        kv_get(s->kv, region_note_key(place.home, REGION_NOTE_PASSWORDS, arena), 0);
+    struct span writers = v ? kv_value(v) : SPAN_NONE;
+    for (uint64_t id; span_u64(&writers, &id);)
+        if (id == s->table->origin)
+            return true;
+    return false;
 }

@@ -1,6 +1,5 @@
 /* Maintains this member's outbound connections to other regions, and what is known about each. */
 #include "node/replication/replication_int.h"
-#include "core/region/outage.h"
 #include "base/copy_mark.h"
 
 enum {
@@ -271,22 +270,6 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
     const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
     return x ? region_now_ms(r) - x->last_seen_ms : 0;
-}
-
-bool region_is_declared_lost(const struct node *n, const struct region_info *region)
-{
-    const struct replication *r = n->state.region;
-    const struct remote_region *x = remote_region_find(r, region->name);
-    const struct region_table *t = region_active_table(r);
-    if (region_ms_since_heartbeat(n, region->name) <= REGION_AWAY_MS)
-        return false;
-    for (const struct region_group *g = t->groups; g < t->groups + t->n_groups; g++) {
-        const struct region_group_progress *p = remote_region_find_replication_progress(x, g->id);
-        if (region_is_in_replication_group(t, region->name, g->id) &&
-            region_lacks_forced_move(n->machine.region, g->id, region->origin, p ? &p->has : NULL))
-            return true;
-    }
-    return false;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group)

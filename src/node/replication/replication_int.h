@@ -625,6 +625,10 @@ void region_update_health_of_all_regions(struct replication *r);
 void region_health_update_with_hysteresis(struct smoothed_health *reported,
                                           struct region_health_status observed, int64_t now_ms);
 
+/* ---- notes.c ---- */
+
+void region_update_notes(struct replication *r);
+
 /* ---- upkeep.c: work that runs every second ---- */
 
 void region_run_periodic_maintenance(struct replication *r);

@@ -39,6 +39,7 @@ enum err region_propose_home_region_change(struct replication *r, const struct r
     if (m->kind == REGION_MOVE_FORCE && group &&
         region_auth_is_disabled_only_locally(r->sync, group))
         return ERR_REGION_AUTH_OFF;
+    region_update_notes(r); /* while this region is still the home */
     buf_reset(&r->scratch);
     region_home_move_encode(m, &r->scratch);
     struct region_command c = { .kind = REGION_DO_MOVE, .bytes = buf_all(&r->scratch) };
@@ -332,6 +333,7 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
     if (r->state == REGION_REPORTED_UP || r->state == REGION_REPORTED_JOINING)
         take_over_lost_homes(r, t);
     region_propose_table_upgrade(r);
+    region_update_notes(r);
     home_lease_save_auto_failover(r);
     replicated_users_persist_last_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=

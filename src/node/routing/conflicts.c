@@ -30,6 +30,7 @@ struct conflict {
     struct region_conflict of;
     /* The HLC time of the write that restored the conflict, as decimal text; may be empty. */
     struct span stamp;
+    bool has_kept; /* the value that the restore replaces */
 };
 
 static struct span name_of(struct call *call, struct span id)
@@ -248,7 +249,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
         jsonw_object_end(w);
     }
     write_writer(w, "lost", &c->lost);
-    if (c->won.number)
+    if (c->won.number && !span_is(c->why, "replaced"))
         write_writer(w, "won", &c->won);
     if (call->rest->regions->preview)
         jsonw_put_text(w, "would_keep", span_text(would_keep(call->rest->regions, c)));
@@ -664,8 +665,7 @@ static void on_keys_awaited(struct routing_call_state *x)
 }
 
 /* Returns the key under which the value that the restore replaces has yet to be kept, or an empty
- * span. Configs and flags have their history, merged values lose nothing, and what an earlier
- * restore of the same key wrote was replaced by its own author. */
+ * span. Configs and flags have their history, and merged values lose nothing. */
 static struct span find_unkept_value(struct call *call, const struct region_conflict *c,
                                      struct span *record)
 {
@@ -674,7 +674,7 @@ static struct span find_unkept_value(struct call *call, const struct region_conf
     const struct region_table *t = regions_current_table(m->regions);
     const struct region_prefix_rule *rule =
         t ? region_get_prefix_rule(t, region_get_key_placement(m->regions, c->key).rule) : NULL;
-    if (!t || !now || call->rest->regions->unchanged_since || (rule && rule->type) ||
+    if (!t || !now || (rule && rule->type) ||
         (keys_is_reserved(c->key) && !span_starts(c->key, keys_prefix(KEYS_SECRET))) ||
         (!c->lost.deleted && span_equal(kv_value(now), c->value)))
         return SPAN_NONE;
@@ -707,7 +707,7 @@ static void run_keep(struct call_request *request)
 }
 
 /* The caller may not write conflicts, so the server keeps the present value in a write of its own.
- * The restore then starts again, and finds that record unless the key has changed meanwhile. */
+ * The restore then starts again, and is refused if the key has changed meanwhile. */
 static void keep_and_write_loser(struct call *call)
 {
     static const struct call_ops ops = { .describe = authorize_discard,
@@ -719,6 +719,12 @@ static void keep_and_write_loser(struct call *call)
         write_loser(call, &c->of);
         return;
     }
+    if (c->has_kept) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "the key has changed during the restore; look at it, and try again");
+        return;
+    }
+    c->has_kept = true;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     *request = (struct call_request){
         .ops = &ops, .context = c, .consistency = CALL_STRICT, .writes = true, .keeps_author = true
@@ -736,15 +742,15 @@ static void write_loser_when_decryptable(struct routing_call_state *x)
         routing_wait_until(x, has_encryption_keys, KEYS_WAIT_MS, on_keys_awaited);
 }
 
-/* True if the value was replaced or deleted after the timestamp `stamp`, unless that is 0.
+/* True if the value was replaced or deleted after the timestamp in ?unchanged_since=.
  *
  * The last write may be only the server's re-encryption of a secret. That is no change in itself,
  * but it can hide an earlier change by a user. So a re-encryption counts as a change only if
  * restoring the conflict would undo a version of the secret. */
-static bool changed_since(struct call *call, const struct region_conflict *c, int64_t stamp)
+static bool changed_since(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
-    uint64_t since = (uint64_t)stamp;
+    uint64_t since = (uint64_t)call->rest->regions->unchanged_since;
     struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);
     if (!since || now.hlc <= since || takes_operations(m->regions, c->key))
         return false;
@@ -754,20 +760,11 @@ static bool changed_since(struct call *call, const struct region_conflict *c, in
     return !reencrypted || secret_restore_objection(call, c);
 }
 
-static const char *explain_unseen_write(struct call *call, const struct region_conflict *c)
-{
-    if (changed_since(call, c, call->rest->regions->unchanged_since))
-        return "the key has changed since its earlier conflict was restored";
-    return changed_since(call, c, call->rest->regions->seen)
-               ? "the key has a newer value; look at it, and then restore this conflict by its ID"
-               : NULL;
-}
-
 static void restore(struct call *call, const struct region_conflict *c)
 {
     const struct machine *m = &call->node->machine;
     struct span writer = remote_writer(call->node, c->key);
-    const char *refusal = restore_refusal(call, c), *outdated = explain_unseen_write(call, c);
+    const char *refusal = restore_refusal(call, c);
     const char *objection = call->rest->regions->force ? NULL
                             : is_mount_record(c)       ? mount_restore_objection(call, c)
                                                        : secret_restore_objection(call, c);
@@ -808,8 +805,10 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_PRECONDITION, refusal);
     } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
-    } else if (outdated) {
-        call_refuse_http(call, ERR_PRECONDITION, outdated);
+    } else if (changed_since(call, c)) {
+        call_refuse_http(call, ERR_PRECONDITION,
+                         "the key has changed; look at its newer value, and then restore this "
+                         "conflict by its ID");
     } else if (objection) {
         call_refuse_http(call, ERR_PRECONDITION, objection);
     } else {

@@ -273,7 +273,7 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
         return;
     }
     if (call->rest && region.len)
-        e = rest_translate_revisions(call->rest, n->machine.kv, &call->arena, &r, &detail);
+        e = rest_translate_revisions(call->rest, &n->machine, &call->arena, &r, &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;

@@ -62,6 +62,8 @@ static void merge_pages(struct recovery *r, struct arena *arena)
     qsort(r->writes, n, sizeof(*r->writes), compare_keys);
     for (size_t i = 0; i < n; i++) {
         struct lost_write w = r->writes[i];
+        if (span_is(jdoc_get_text(w.conflict, "why"), "replaced")) /* by a restore, on purpose */
+            continue;
         if (!r->n_writes || !span_equal(r->writes[r->n_writes - 1].id, w.id))
             r->writes[r->n_writes++] = w;
         r->writes[r->n_writes - 1].holders |= w.holders;

@@ -157,9 +157,7 @@ static enum err parse_action_param(const struct request_parser *r, struct span n
                             "wait_ms must be 1 to 600000");
     if (span_is(name, "unchanged_since") && a->verb == REGIONS_RESTORE)
         return parse_number(r, value, INT64_MAX, &a->unchanged_since,
-                            "unchanged_since must be the stamp that an earlier restore returned");
-    if (span_is(name, "seen") && a->verb == REGIONS_RESTORE)
-        return parse_number(r, value, INT64_MAX, &a->seen, "seen must be a stamp of the conflict");
+                            "unchanged_since must be a stamp of a conflict or a restore");
     if (span_is(name, "dry_run") && (a->verb == REGIONS_ADD || a->verb >= REGIONS_FAILOVER)) {
         *r->detail = "dry_run must be true or false";
         return query_parse_bool(value, &a->dry_run);

@@ -71,11 +71,9 @@ struct region_rest_request {
     bool shard;      /* used by REGIONS_MARK */
     bool has_policy; /* if false, `kind` and `type` are the defaults for a new prefix */
     enum region_failover_mode failover_mode;
-    /* For REGIONS_RESTORE: a precondition, or 0 for none. It is the timestamp (HLC) that an earlier
-     * restore of a conflict returned. This restore is refused if the key has changed since that
-     * time. */
+    /* For REGIONS_RESTORE: a precondition, or 0 for none. It is the timestamp (HLC) of the newest
+     * write that the caller knows. The restore is refused if the key has changed since. */
     int64_t unchanged_since;
-    int64_t seen; /* the same for the newest write that the caller has seen, or 0 */
     int64_t limit, wait_ms, drill_s, failover_s;
     struct span after; /* when listing conflicts, the id at which the page starts */
     /* When listing conflicts, the resolution policy to preview. For POLICY_HOME, the `name` field
@@ -172,6 +170,6 @@ void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
  * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
  * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */
-enum err rest_translate_revisions(const struct rest_call *c, const struct kv *kv,
+enum err rest_translate_revisions(const struct rest_call *c, const struct machine *m,
                                   struct arena *arena, struct http_request *http,
                                   const char **detail) MUST_CHECK;

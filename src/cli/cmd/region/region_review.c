@@ -208,7 +208,7 @@ static bool restore_write(const struct options *o, const json_t *c, json_t *outc
         path_query(&path, "force", "true");
         path_query(&path, "unchanged_since", json_string_value(json_object_get(earlier, "stamp")));
     } else if (!earlier) {
-        path_query(&path, "seen", json_string_value(json_object_get(c, "stamp")));
+        path_query(&path, "unchanged_since", json_string_value(json_object_get(c, "stamp")));
     }
     json_t *answer = resolve_conflict(o, "POST", &path, incomplete);
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),

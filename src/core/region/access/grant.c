@@ -474,7 +474,7 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision)
 {
     const struct kv_version *removal[2];
-    if (!winning_secret_was_removed(s, c, revision))
+    if (span_is(c->why, "replaced") || !winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
     /* Check whether the secret was deleted before the conflict was recorded. The time of the

@@ -196,7 +196,13 @@ struct span region_conflict_of_present_value(const struct region_state *s, struc
                                              struct span *record)
 {
     struct region_entry lost = region_entry_from_kv_version(s, kv_get(s->kv, key, 0));
-    struct region_entry won = { .there = THERE_VALUE, .time_ms = now_ms };
+    /* The restore has no record yet. It takes the place of `lost`, so that a key which is missing
+     * later counts as removed. */
+    struct region_entry won = { .there = THERE_VALUE,
+                                .time_ms = now_ms,
+                                .hlc = region_hlc(now_ms),
+                                .origin = lost.origin,
+                                .number = lost.number };
     if (!lost.hlc) { /* The key is local. */
         lost.hlc = region_hlc(lost.time_ms);
         lost.origin = s->table->origin;

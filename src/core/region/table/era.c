@@ -213,10 +213,11 @@ bool region_key_may_have_two_homes(const struct region_state *s, const struct re
            (forced && forced->mark.number > version_vector_get(&g->stable, forced->mark.origin));
 }
 
-bool region_lacks_forced_move(const struct region_state *s, uint32_t group, uint64_t writer_id,
-                              const struct version_vector *reported)
+uint64_t region_unconfirmed_forced_move(const struct region_state *s, uint32_t group,
+                                        uint64_t writer_id, const struct version_vector *reported)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
+    uint64_t newest = 0;
     const struct region_table *t = state_table(s);
     const struct version_vector *seen =
         region_writer_last_known_version_vector(s, group, writer_id);
@@ -226,13 +227,13 @@ bool region_lacks_forced_move(const struct region_state *s, uint32_t group, uint
                 ? region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes))
                 : NULL;
         struct region_record_stamp move = forced ? forced->mark : (struct region_record_stamp){ 0 };
-        if (move.origin != writer_id &&
+        if (move.origin != writer_id && move.hlc > newest &&
             move.number > version_vector_get(&s->groups[group].stable, move.origin) &&
             move.number > version_vector_get(seen, move.origin) &&
             (!reported || move.number > version_vector_get(reported, move.origin)))
-            return true;
+            newest = move.hlc;
     }
-    return false;
+    return newest;
 }
 
 struct saved_failover_epoch version_range_save(const struct region_state *s, struct arena *arena)
