@@ -93,8 +93,8 @@ def test_a_region_that_fails_after_an_idle_failover_is_not_lost(three: Federatio
     us.door.start().wait_ready()
     client_of(three, us)
     path = roll_out(us, "a", "new")
-    eventually(lambda: "region ap is silent" in str(us.get(path)))
-    assert "region eu" not in str(us.get(path))
+    eventually(lambda: us.get(path).get("why", "").endswith("region ap is silent")
+               and "region eu" not in str(us.get(path)))
 
 
 def test_a_join_is_no_late_write() -> None:
