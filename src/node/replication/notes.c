@@ -1,10 +1,8 @@
 /* Writes the notes by which regions know after an outage what the others have (outage.h). */
 #include "node/replication/replication_int.h"
-#include "core/database/database.h"
-#include "core/machine/restored.h"
 #include "core/region/outage.h"
 #include "core/txn/txn.h"
-#include "node/secrets/secrets.h"
+#include "node/secrets/rotated.h"
 
 static struct span read_note(const struct node *n, struct span region, const char *note)
 {
@@ -33,33 +31,6 @@ static uint64_t missed_move(const struct node *n, const struct region_info *regi
 bool region_is_declared_lost(const struct node *n, const struct region_info *region)
 {
     return region_ms_since_heartbeat(n, region->name) > REGION_AWAY_MS && missed_move(n, region);
-}
-
-static struct kv_range_result list(struct node *n, struct span prefix)
-{
-    struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
-    struct kv_range_result found;
-    enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
-    CHECK(e == ERR_OK);
-    return found;
-}
-
-/* True if there are databases, and none of them or their rotations waits for a resume. */
-static bool has_live_passwords(struct node *n)
-{
-    struct kv_range_result databases = list(n, SPAN(DATABASE_RECORDS));
-    struct kv_range_result rotations = list(n, SPAN(DATABASE_ROTATIONS));
-    struct database_record d;
-    struct rotation r;
-    for (size_t i = 0; i < databases.n; i++)
-        if (database_record_read(kv_value(databases.items[i]), &d) &&
-            node_was_restored_after(n, d.resumed_ms) &&
-            !machine_has_caught_up(&n->machine, n->header.cluster_id))
-            return false;
-    for (size_t i = 0; i < rotations.n; i++)
-        if (rotation_read(kv_value(rotations.items[i]), &r) && secrets_withholds_login(n, &r))
-            return false;
-    return databases.n > 0;
 }
 
 static void write_note(struct node *n, const char *note, struct span value)
@@ -91,7 +62,7 @@ void region_update_notes(struct replication *r)
     /* A restored region has retired a writer id. */
     if (t->n_ended && replica_is_in_config_home_region(n) &&
         !span_equal(read_note(n, region_own_name(r), REGION_NOTE_PASSWORDS), buf_all(&value)) &&
-        has_live_passwords(n))
+        secrets_has_live_passwords(n))
         write_note(n, REGION_NOTE_PASSWORDS, buf_all(&value));
     buf_close(&value);
 }

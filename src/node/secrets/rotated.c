@@ -1,4 +1,5 @@
 /* The secrets whose fields "username" and "password" a rotation writes (node/database). */
+#include "node/secrets/rotated.h"
 #include "core/database/database.h"
 #include "core/machine/restored.h"
 #include "node/secrets/secret_int.h"
@@ -30,6 +31,32 @@ bool secrets_withholds_login(const struct node *n, const struct rotation *r)
            node_was_restored_after(n, r->published_ms) && !node_is_copy(n) &&
            replica_is_in_config_home_region(n) &&
            !machine_has_caught_up(&n->machine, n->header.cluster_id);
+}
+
+static struct kv_range_result list(struct node *n, struct span prefix)
+{
+    struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
+    struct kv_range_result found;
+    enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
+    CHECK(e == ERR_OK);
+    return found;
+}
+
+bool secrets_has_live_passwords(struct node *n)
+{
+    struct kv_range_result databases = list(n, SPAN(DATABASE_RECORDS));
+    struct kv_range_result rotations = list(n, SPAN(DATABASE_ROTATIONS));
+    struct database_record d;
+    struct rotation r;
+    for (size_t i = 0; i < databases.n; i++)
+        if (database_record_read(kv_value(databases.items[i]), &d) &&
+            node_was_restored_after(n, d.resumed_ms) &&
+            !machine_has_caught_up(&n->machine, n->header.cluster_id))
+            return false;
+    for (size_t i = 0; i < rotations.n; i++)
+        if (rotation_read(kv_value(rotations.items[i]), &r) && secrets_withholds_login(n, &r))
+            return false;
+    return databases.n > 0;
 }
 
 bool secrets_is_withheld(struct node *n, const struct secret_ask *a)
