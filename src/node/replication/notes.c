@@ -2,7 +2,7 @@
 #include "node/replication/replication_int.h"
 #include "core/region/outage.h"
 #include "core/txn/txn.h"
-#include "node/secrets/rotated.h"
+#include "node/secrets/secrets.h"
 
 static struct span read_note(const struct node *n, struct span region, const char *note)
 {
@@ -30,7 +30,9 @@ static uint64_t missed_move(const struct node *n, const struct region_info *regi
 
 bool region_is_declared_lost(const struct node *n, const struct region_info *region)
 {
-    return region_ms_since_heartbeat(n, region->name) > REGION_AWAY_MS && missed_move(n, region);
+    const struct remote_region *x = remote_region_find(n->state.region, region->name);
+    return x && (!x->had_contact || region_ms_since_heartbeat(n, region->name) > REGION_AWAY_MS) &&
+           missed_move(n, region);
 }
 
 static void write_note(struct node *n, const char *note, struct span value)

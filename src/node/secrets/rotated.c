@@ -1,5 +1,4 @@
 /* The secrets whose fields "username" and "password" a rotation writes (node/database). */
-#include "node/secrets/rotated.h"
 #include "core/database/database.h"
 #include "core/machine/restored.h"
 #include "node/secrets/secret_int.h"

@@ -65,6 +65,8 @@ struct span secrets_find_referenced(struct node *n, struct span prefix);
 /* True if the rotation's password comes from a backup and is not checked yet. Clients may have
  * a later one that works, so they get ERR_ROTATION_PAUSED and keep it. */
 bool secrets_withholds_login(const struct node *n, const struct rotation *r);
+/* True if there are databases, and none of them or their rotations waits for a resume. */
+bool secrets_has_live_passwords(struct node *n);
 /* Gets the field "username". Returns false if the secret exists but has no such field. */
 bool secrets_peek_username(struct node *n, struct span name_space, struct span path,
                            struct span *out);
