@@ -256,7 +256,7 @@ def judge_last_wave(m):
 
 
 def settle(m):
-    """Returns the state after a rollout has reacted to its clients, and schedules to their users."""
+    """Returns the state after rollouts have reacted to clients, and schedules to users."""
     m = m.copy()
     for name, draft in m.drafts.items():
         user = m.users.get(draft.scheduler)
