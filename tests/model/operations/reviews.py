@@ -5,6 +5,7 @@ import time
 from typing import Any
 
 from model import rules
+from model.promises import read_keys
 from model.state import APPS, Rollout, Skip, area_of, as_text, is_flag
 from model.step import OPERATIONS, Step
 from model.world import Abandon, Violation
@@ -212,9 +213,12 @@ class Schedule(OnDraft):
         return reply
 
     def accepted(self, world, reply):
-        path = f"drafts/{world.drafts[self.of]}"
-        world.until("the draft's time", lambda: not self.soon or
-                    world.root.get(path)["state"] != "scheduled", extra_seconds=3)
+        # A draft whose scheduler has ended shows as failed at once, but is written only when due.
+        def is_due():
+            return any(key.startswith("confman/draft-due/") and
+                       int(key.rsplit("/", 1)[1]) == world.drafts[self.of]
+                       for key in read_keys(world)[1])
+        world.until("the draft's time", lambda: not self.soon or not is_due(), extra_seconds=3)
 
 
 class StartRollout(Step):
