@@ -52,8 +52,8 @@ def test_only_enable_clears_the_switch(node: Node) -> None:
     put(node, "a", dict(percentage=100))
     put(node, "a", ON, "staging")
     flag(node, "disable a")
-    said: dict[str, Any]
-    for said in {}, dict(enabled=True), dict(kill=False), dict(state="ENABLED"):
+    opposites: list[Any] = [{}, dict(enabled=True), dict(kill=False), dict(state="ENABLED")]
+    for said in opposites:
         assert STAYS in put(node, "a", dict(ON, **said))
         assert STAYS in flag(node, "import", stdin=json.dumps(dict(flags=dict(a=GOLD | said))))
         assert gets(node, "a") is False
