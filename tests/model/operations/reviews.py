@@ -170,6 +170,9 @@ class Schedule(OnDraft):
     def model(self, m):
         draft = check_publication(m, self.who, self.of)
         draft = draft._replace(scheduler=self.who)
+        m.doubt(any(name != self.of and other.state == "scheduled" and
+                    other.writes.keys() & draft.writes.keys() for name, other in m.drafts.items()),
+                "another draft is scheduled for the same key")
         m.drafts[self.of] = draft._replace(state="scheduled")
         if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:
             m.doubts, m.refusals = m.refusals, []
