@@ -46,6 +46,11 @@ cluster up --nodes none
 init --uses none
 join --token-file none --dir joined
 reset-root --dir none
+snapshot list none
+sync remove none
+sync kubernetes none --kubeconfig none
+sync consul http://{closed} --token-file none
+member confirm-move
 database get none
 database set none
 database rotate none
