@@ -324,8 +324,8 @@ struct confman {
     int64_t stream_at;    /* the revision that the server was at then */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
-    struct buf labels;   /* X-Confman-Client */
-    bool stream_stale;   /* the next copy needs another stream */
+    struct buf labels; /* X-Confman-Client */
+    bool stream_stale; /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;
     struct confman_service *services;
@@ -468,10 +468,11 @@ struct confman_copy {
     int64_t shown[OF_KINDS]; /* up to where callers can read it */
     int64_t level;           /* nothing was left to take in then */
     int64_t received_at;     /* the revision of the newest change that is not published yet, or 0 */
+    int64_t held_until;      /* Nothing is published before both subscriptions have reached this. */
     bool watching, subscribed[OF_KINDS];
     struct part *made; /* of configs, being made */
     VEC(struct item) gathered;
-    VEC(struct known) known; /* flags as heard; names and texts are of alloc */
+    VEC(struct known) known; /* flags as heard, by name; names and texts are of alloc */
     struct span shared;
     bool flags_changed;
     bool no_store;  /* what was read has a secret in it */
@@ -552,7 +553,7 @@ bool resolved_view_is_usable_for_local_copy(
     const struct confman_copy *copy); /* for its next subscription */
 /* True if the copy has received configs or flags of a revision that the other subscription has not
  * reached. Publishing them could show half of a transaction. */
-bool resolved_view_is_mid_txn(const struct confman_copy *copy);
+bool copy_is_mid_txn(const struct confman_copy *copy);
 /* Appends the view's fields to a subscribe request. */
 void resolved_view_append_fields(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */

@@ -324,7 +324,7 @@ static void step(struct confman_copy *copy)
         follow_reload(copy);
     if (copy->phase == COPY_LOAD && copy->not_before_ms <= client_now(c))
         copy_load(copy);
-    bool complete = !resolved_view_is_mid_txn(copy);
+    bool complete = !copy_is_mid_txn(copy);
     if (copy->phase == COPY_FOLLOW && complete &&
         (copy->gathered.n || copy->view || copy->flags_changed))
         copy_change(copy);

@@ -330,11 +330,24 @@ void follow_move(struct confman *c)
     }
 }
 
+/* True if the server says that the copy's other subscription has not had this revision yet. */
+static bool other_kind_lags(const struct confman_copy *copy, int kind, const struct told *t)
+{
+    const struct jdoc *ids = jdoc_get_typed(t->root, "lagging", JDOC_ARRAY);
+    int64_t id;
+    for (uint32_t i = 0; ids && i < ids->n; i++)
+        if (jdoc_to_uint(&ids->items[i], &id) && id / OF_KINDS == copy->id && id % OF_KINDS != kind)
+            return true;
+    return false;
+}
+
 static bool take_changes(struct confman_copy *copy, int kind, const struct told *t,
                          struct arena *arena)
 {
     if (t->revision > copy->received_at)
         copy->received_at = t->revision;
+    if (other_kind_lags(copy, kind, t))
+        copy->held_until = t->revision;
     for (uint32_t i = 0; i < t->changes->n; i++) {
         struct told_change x;
         if (!decode_change(&t->changes->items[i], arena, &x) || x.flag != (kind == OF_FLAGS))

@@ -75,22 +75,38 @@ void copy_clear_known(struct confman_copy *copy)
     copy_span_free(copy, &copy->shared);
 }
 
+/* Returns the first place whose name is not below this one. */
+static size_t place_of_flag(const struct confman_copy *copy, struct span name)
+{
+    size_t low = 0, high = copy->known.n;
+    while (low < high) {
+        size_t mid = low + (high - low) / 2;
+        if (span_compare(copy->known.items[mid].name, name) < 0)
+            low = mid + 1;
+        else
+            high = mid;
+    }
+    return low;
+}
+
 void copy_know(struct confman_copy *copy, struct span name, const struct span *json)
 {
-    size_t i = 0;
-    while (i < copy->known.n && !span_equal(copy->known.items[i].name, name))
-        i++;
-    if (i < copy->known.n) {
-        copy_span_free(copy, &copy->known.items[i].json);
+    size_t i = place_of_flag(copy, name), after = copy->known.n - i;
+    if (after && span_equal(copy->known.items[i].name, name)) {
+        struct known *k = &copy->known.items[i];
+        copy_span_free(copy, &k->json);
         if (json) {
-            copy->known.items[i].json = copy_span(copy, *json);
+            k->json = copy_span(copy, *json);
         } else {
-            copy_span_free(copy, &copy->known.items[i].name);
-            copy->known.items[i] = copy->known.items[--copy->known.n];
+            copy_span_free(copy, &k->name);
+            memmove(k, k + 1, (after - 1) * sizeof(*k));
+            copy->known.n--;
         }
     } else if (json && copy->known.n < FLAGS_MAX) {
         struct known k = { copy_span(copy, name), copy_span(copy, *json) };
         VEC_PUSH(&copy->known, &copy->alloc, k);
+        memmove(copy->known.items + i + 1, copy->known.items + i, after * sizeof(k));
+        copy->known.items[i] = k;
     }
     copy->flags_changed = true;
 }
@@ -107,12 +123,8 @@ static bool take_flags(struct confman_copy *copy, const struct flag_page *page, 
     }
     if (copy->known.n + page->n > FLAGS_MAX || (!page->n && page->next.len))
         return false;
-    VEC_RESERVE(&copy->known, &copy->alloc, page->n);
-    for (size_t i = 0; i < page->n; i++) {
-        struct known k = { copy_span(copy, page->items[i].name),
-                           copy_span(copy, page->items[i].json) };
-        VEC_PUSH(&copy->known, &copy->alloc, k);
-    }
+    for (size_t i = 0; i < page->n; i++)
+        copy_know(copy, page->items[i].name, &page->items[i].json);
     return true;
 }
 
@@ -264,7 +276,7 @@ void copy_load(struct confman_copy *copy)
     copy_ask_end(copy);
     copy->phase = COPY_LOADING;
     copy->no_store = copy->by_views = false;
-    copy->sealed_retry_ms = 0;
+    copy->sealed_retry_ms = copy->held_until = 0;
     /* The next subscription starts after this load, and reports no change that came before it. The
      * load does not show whether a named secret has changed. */
     copy->rotated |= copy->follows_secrets && copy->named_secrets && copy->configs &&
@@ -279,32 +291,40 @@ void copy_load(struct confman_copy *copy)
 
 /* ---- what has changed ---- */
 
-/* Sorted, and the newest of each key. */
 void copy_gather(struct confman_copy *copy, const struct item *item)
 {
-    size_t low = 0, high = copy->gathered.n;
     if (!copy->made)
         copy->made = part_open();
     struct item kept = item_copy(item, &copy->made->arena);
-    while (low < high) {
-        size_t mid = low + (high - low) / 2;
-        if (span_compare(copy->gathered.items[mid].key, kept.key) < 0)
-            low = mid + 1;
-        else
-            high = mid;
-    }
-    if (low < copy->gathered.n && span_equal(copy->gathered.items[low].key, kept.key)) {
-        copy->gathered.items[low] = kept;
-        return;
-    }
     VEC_PUSH(&copy->gathered, &copy->alloc, kept);
-    memmove(copy->gathered.items + low + 1, copy->gathered.items + low,
-            (copy->gathered.n - 1 - low) * sizeof(kept));
-    copy->gathered.items[low] = kept;
+}
+
+static int by_key_and_arrival(const void *a, const void *b)
+{
+    const struct item *x = *(const struct item *const *)a, *y = *(const struct item *const *)b;
+    int order = span_compare(x->key, y->key);
+    return order ? order : (x > y) - (x < y);
+}
+
+/* Returns the newest gathered item of each key, sorted. */
+static const struct item **sort_gathered(struct confman_copy *copy, size_t *n)
+{
+    size_t count = copy->gathered.n;
+    *n = 0;
+    if (!count)
+        return NULL;
+    const struct item **all = ARENA_ARRAY(&copy->made->arena, const struct item *, count);
+    for (size_t i = 0; i < count; i++)
+        all[i] = &copy->gathered.items[i];
+    qsort(all, count, sizeof(*all), by_key_and_arrival);
+    for (size_t i = 0; i < count; i++)
+        if (i + 1 == count || !span_equal(all[i]->key, all[i + 1]->key))
+            all[(*n)++] = all[i];
+    return all;
 }
 
 /* What was there, with what has changed in its place (sorted); an item without version is gone. */
-static struct part *merge(const struct part *old, const struct item *changed, size_t n,
+static struct part *merge(const struct part *old, const struct item **changed, size_t n,
                           int64_t revision)
 {
     struct part *p = part_open();
@@ -312,14 +332,14 @@ static struct part *merge(const struct part *old, const struct item *changed, si
     p->revision = revision;
     p->items = ARENA_ARRAY(&p->arena, struct item, old->n + n + 1);
     while (i < old->n || k < n) {
-        int order = i == old->n ? 1 : k == n ? -1 : span_compare(old->items[i].key, changed[k].key);
+        int order = i == old->n ? 1 : k == n ? -1 : span_compare(old->items[i].key, changed[k]->key);
         if (order < 0) {
             part_put(p, &old->items[i++]);
             continue;
         }
         i += order == 0;
-        if (changed[k].version)
-            part_put(p, &changed[k]);
+        if (changed[k]->version)
+            part_put(p, changed[k]);
         k++;
     }
     return p;
@@ -328,11 +348,12 @@ static struct part *merge(const struct part *old, const struct item *changed, si
 void copy_change(struct confman_copy *copy)
 {
     struct part *made = NULL;
+    size_t n;
+    const struct item **changed = sort_gathered(copy, &n);
     if (copy->view == VIEW_FULL)
-        made = merge(&(struct part){ .n = 0 }, copy->gathered.items, copy->gathered.n,
-                     copy->seen[OF_CONFIGS]);
-    else if (copy->gathered.n)
-        made = merge(copy->configs, copy->gathered.items, copy->gathered.n, copy->seen[OF_CONFIGS]);
+        made = merge(&(struct part){ .n = 0 }, changed, n, copy->seen[OF_CONFIGS]);
+    else if (n)
+        made = merge(copy->configs, changed, n, copy->seen[OF_CONFIGS]);
     copy_ask_end(copy);
     copy_loaded(copy, made);
 }

@@ -21,10 +21,11 @@ void resolved_view_append_fields(const struct confman_copy *copy, struct buf *ou
         buf_text(out, ",\"secrets\":true");
 }
 
-bool resolved_view_is_mid_txn(const struct confman_copy *copy)
+bool copy_is_mid_txn(const struct confman_copy *copy)
 {
-    return copy->by_views && copy->wants[OF_FLAGS] &&
-           (copy->seen[OF_CONFIGS] < copy->received_at || copy->seen[OF_FLAGS] < copy->received_at);
+    int64_t needed = copy->by_views ? copy->received_at : copy->held_until;
+    return copy->wants[OF_CONFIGS] && copy->wants[OF_FLAGS] &&
+           (copy->seen[OF_CONFIGS] < needed || copy->seen[OF_FLAGS] < needed);
 }
 
 static void start_full_view(struct confman_copy *copy)

@@ -251,7 +251,7 @@ class ViewTest(Case):
     @pytest.mark.check
     def test_too_large(self):
         self.put("-big", "")
-        for i in range(9):
+        for i in range(17):
             self.put(str(i), "${%s-big}" % self.id_)
         s = Subscriber(self, self.prefix)
         s.view()

@@ -489,10 +489,11 @@ void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_
     struct span shared = SPAN(FLAGSET_SHARED), records = SPAN(FLAGSET_ENVIRONMENTS);
     if (!f->first)
         return;
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0, flags = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now), environment, name;
+        /* Each flag moves the entries behind it, so after many it is cheaper to load anew. */
         if (flagset_key_split(key, &environment, &name))
-            environment_changed(f, environment, &name);
+            environment_changed(f, environment, flags++ < KV_OPS_MAX ? &name : NULL);
         else if (segment_key_split(key, &environment, &name))
             environment_changed(f, environment, NULL);
         else if (span_starts(key, shared))

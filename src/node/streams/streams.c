@@ -5,6 +5,7 @@
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
 #include "node/streams/streams_int.h"
+#include "node/streams/subscription_large.h"
 #include "core/region/table/table.h"
 
 void stream_cancel_progress_notification(struct delayed_progress *d)
@@ -158,6 +159,7 @@ static bool step(struct node *n)
     more = watch_stream_check_schedules_step(n) || more;
     more = resolved_views_send_updates_step(n) || more;
     more = flag_topic_step(n) || more;
+    more = large_messages_step(n) || more;
     return subscriptions_catch_up_step(n) || more;
 }
 

@@ -8,7 +8,7 @@
 #include "node/streams/flag_topic.h"
 #include "node/streams/resolved.h"
 #include "node/streams/secret_rotation.h"
-#include "node/streams/subscription_view.h"
+#include "node/streams/subscription_large.h"
 #include "wire/websocket/websocket.h"
 
 void subscription_open(struct node *n)
@@ -165,7 +165,13 @@ void push_send_message(struct push_stream *s, enum push_server_type what, int64_
         buf_format(&b, "id: %lld\n", (long long)moves_on);
     buf_format(&b, "event: %s\ndata: ", push_message_type_name(what));
     buf_span(&b, head);
-    buf_span(&b, tail);
+    if (tail.len > KEEP_BYTES) { /* A large body is not worth copying to save two writes. */
+        call_send_text(s->call, buf_all(&b));
+        call_send_text(s->call, tail);
+        buf_reset(&b);
+    } else {
+        buf_span(&b, tail);
+    }
     buf_text(&b, "\n\n");
     call_send_text(s->call, buf_all(&b));
     buf_close(&b);
@@ -237,6 +243,7 @@ void subscription_add_view_watchers(struct node *n, struct view *v)
 
 void subscription_remove_view_watchers(struct node *n, struct view *v)
 {
+    large_messages_cancel(n, v);
     while (v->n_watchers)
         watch_remove(n->state.streams->subscriptions->hub, v->watchers[--v->n_watchers]);
 }
@@ -282,6 +289,7 @@ static void view_close(struct node *n, struct view *v)
 
 void subscription_stop_history_replay(struct subscription *u)
 {
+    large_message_leave(u);
     if (u->behind)
         watch_remove(u->stream->call->node->state.streams->subscriptions->hub, u->behind);
     u->behind = NULL;

@@ -52,7 +52,8 @@ struct subscriptions {
     /* Watchers of the shared views, and of the subscriptions that read history. */
     struct watch_hub *hub;
     struct watcher_catch_up catching;
-    uint64_t step; /* counts the catch-up steps */
+    uint64_t step;                                  /* counts the catch-up steps */
+    struct large_message *first_large, *last_large; /* in the order in which they are served */
     struct delivery_table *table, *pollers;
     struct push_stream *streams;
     struct map by_number;

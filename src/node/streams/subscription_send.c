@@ -2,8 +2,7 @@
 #include "base/check.h"
 #include "api/rest/push/push.h"
 #include "node/streams/resolved.h"
-#include "node/streams/subscription_view.h"
-#include "node/streams/subscription_waves.h"
+#include "node/streams/subscription_large.h"
 
 struct buf *subscription_begin_message(struct subscription *subscription,
                                        enum push_server_type type)
@@ -18,23 +17,39 @@ struct buf *subscription_begin_message(struct subscription *subscription,
     return b;
 }
 
-static void send_changes(struct subscription *u, int64_t revision, struct span tail)
+/* Names the stream's other subscriptions that have yet to be sent this revision, so that a client
+ * can apply it to its configs and flags at once. Each ends its replay with a progress message. */
+static void write_lagging_siblings(const struct subscription *u, int64_t revision, struct buf *b)
 {
-    struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
-    push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), tail);
-    admit_charge_stream_bytes(u->stream->call, tail.len);
-    u->seen = revision;
-    u->stream->call->node->metrics.push_changes++;
-    if (u->view->scope->kind == DELIVERY_FLAGS)
-        resolved_views_schedule_stream_update(u->stream);
+    bool some = false;
+    for (const struct subscription *o = u->stream->first; o; o = o->sibling) {
+        if (o == u || !o->behind || o->seen >= revision)
+            continue;
+        buf_format(b, "%s%lld", some ? "," : "\"lagging\":[", (long long)o->id);
+        some = true;
+    }
+    if (some)
+        buf_text(b, "],");
 }
 
-/* Sends changes that were computed for this one subscriber, and records that it must acknowledge
- * `revision`. Other subscribers to the same keys may get different changes. */
-static void send_own_changes(struct subscription *u, int64_t revision, struct span tail)
+void subscription_send_changes(struct subscription *u, int64_t revision, struct span body,
+                               bool is_own)
 {
-    send_changes(u, revision, tail);
-    if (u->known)
+    struct node *n = u->stream->call->node;
+    if (body.len > PUSH_CHANGES_BYTES_MAX) {
+        n->metrics.push_compacted++;
+        push_send_notice(u->stream, PUSH_COMPACTED, &u->id, revision);
+    } else {
+        struct buf *b = subscription_begin_message(u, PUSH_CHANGES);
+        write_lagging_siblings(u, revision, b);
+        push_send_message(u->stream, PUSH_CHANGES, u->id ? 0 : revision, buf_all(b), body);
+        admit_charge_stream_bytes(u->stream->call, body.len);
+        n->metrics.push_changes++;
+    }
+    u->seen = revision;
+    if (u->view->scope->kind == DELIVERY_FLAGS)
+        resolved_views_schedule_stream_update(u->stream);
+    if (is_own && u->known)
         delivery_due(u->known, revision);
 }
 
@@ -52,7 +67,7 @@ static void resend_rollout_values(struct subscription *u)
         w.anew = true;
         struct span text = rollout_encode_changes_for_client(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
-            send_changes(u, u->seen, text);
+            subscription_send_changes(u, u->seen, text, false);
     }
     u->relabeled = 0;
 }
@@ -79,15 +94,16 @@ static bool revision_changes_scope(struct node *n, const struct delivery_scope *
 {
     const struct kv *kv = n->machine.kv;
     struct kv_cursor at = { .revision = revision };
-    struct kv_change change;
-    const struct kv_change *changes[] = { &change };
+    const struct kv_version *written;
+    struct push_encoder encoder;
     struct buf text;
-    bool found = false;
     if (revision < kv_compact_revision(kv))
         return false;
     buf_open(&text, &n->alloc);
-    while (!found && kv_history(kv, &at, &change, 1) && change.now->mod_revision == revision)
-        found = push_encode_changes(kv, s, changes, 1, arena, &text);
+    push_encoder_open(&encoder, s, revision, arena, &text);
+    while (!encoder.any && kv_past(kv, &at, &written, 1) && written->mod_revision == revision)
+        push_encoder_add(&encoder, kv, NULL, written);
+    bool found = push_encoder_close(&encoder, NULL);
     buf_close(&text);
     return found;
 }
@@ -244,38 +260,62 @@ void subscriptions_resync_ahead(struct node *n)
 
 /* ---- changes ---- */
 
+/* What the watchers of one view matched in a revision. */
 struct view_changes {
-    const struct kv_change **changes;
+    const struct kv_change **changes; /* set by collect_changes */
     size_t n;
+    struct revision_part part;
     bool environments; /* the inheritance of some environment has changed */
 };
 
-/* Merges the changes that the watchers of one view matched in a revision into one ordered list. A
- * change to an environment's definition is not listed; it only sets `environments` in the
- * result. */
-static struct view_changes collect_changes(const struct watch_batch *batches, size_t n,
-                                           struct arena *arena)
+/* True if a revision has more writes or longer values than an ordinary transaction. */
+static bool is_large(const struct node *n, const struct kv_change *changes, size_t count)
 {
-    struct view_changes h = { .n = 0 };
-    size_t total = 0;
-    for (size_t i = 0; i < n; i++)
-        total += batches[i].n;
-    h.changes = ARENA_ARRAY(arena, const struct kv_change *, total);
-    for (size_t i = 0; i < n; i++)
-        for (size_t k = 0; k < batches[i].n; k++) {
-            const struct kv_change *c = batches[i].changes[k];
-            size_t at = h.n;
-            if (push_is_environment_key(kv_key(c->now))) {
-                h.environments = true;
-                continue;
-            }
-            for (; at > 0 && kv_sub_revision(h.changes[at - 1]->now) > kv_sub_revision(c->now);
-                 at--)
-                h.changes[at] = h.changes[at - 1];
-            h.changes[at] = c;
-            h.n++;
+    size_t bytes = 0;
+    if (count > SMALL_MESSAGE_CHANGES_MAX)
+        return true;
+    for (size_t i = 0; i < count; i++)
+        bytes += changes[i].now->value_size;
+    return bytes > (size_t)n->params.request_bytes_max;
+}
+
+static bool is_about_environments(const struct watch_batch *b)
+{
+    return push_is_environment_key(kv_key(b->changes[0]->now));
+}
+
+/* A change to an environment's definition is not counted; it only sets `environments`. */
+static struct view_changes measure_changes(const struct watch_batch *batches, size_t n)
+{
+    struct view_changes h = { .part = { batches[0].changes[0]->now->mod_revision, UINT32_MAX, 0 } };
+    for (const struct watch_batch *b = batches; b < batches + n; b++) {
+        if (is_about_environments(b)) {
+            h.environments = true;
+            continue;
         }
+        struct revision_part part = revision_part_of(b->changes, b->n);
+        h.part.first = part.first < h.part.first ? part.first : h.part.first;
+        h.part.last = part.last > h.part.last ? part.last : h.part.last;
+        h.n += b->n;
+    }
     return h;
+}
+
+/* Merges the batches, each of which is in order, into h->changes. */
+static void collect_changes(const struct watch_batch *batches, size_t n, struct arena *arena,
+                            struct view_changes *h)
+{
+    const struct kv_change **all = ARENA_ARRAY(arena, const struct kv_change *, h->n + 1);
+    size_t merged = 0;
+    for (const struct watch_batch *b = batches; b < batches + n; b++) {
+        size_t old = merged, added = is_about_environments(b) ? 0 : b->n;
+        for (size_t at = merged += added; added;)
+            all[--at] = old && kv_sub_revision(all[old - 1]->now) >
+                                    kv_sub_revision(b->changes[added - 1]->now)
+                            ? all[--old]
+                            : b->changes[--added];
+    }
+    h->changes = all;
 }
 
 /* Checks whether the view's chain of inherited environments has changed. If so, notifies all
@@ -359,7 +399,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
             if (text.len && u->known)
                 delivery_due(u->known, w.revision);
         } else if (text.len && accepts_changes(u)) {
-            send_own_changes(u, w.revision, text);
+            subscription_send_changes(u, w.revision, text, true);
         } else if (text.len) {
             fall_behind(u, w.revision);
             n->metrics.push_fell_behind++;
@@ -368,14 +408,43 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
     return true;
 }
 
+/* Leaves the encoding to later loop iterations. The subscribers get later revisions from history.
+ */
+static void send_later(struct node *n, struct view *v, struct revision_part part)
+{
+    struct rollout_delta w = newest_step(n);
+    const struct rollout_delta *waves = rollout_delta_affects(&w, v->scope) ? &w : NULL;
+    v->delivered_revision = part.revision;
+    if (!waves)
+        large_message_announce(n, v, part);
+    for (struct subscription *u = v->first; u; u = u->next) {
+        if (waves && u->behind && !u->waves)
+            read_waves_too(u, part.revision);
+        if (u->behind || u->seen >= part.revision)
+            continue;
+        if (!u->resolved) {
+            fall_behind(u, part.revision);
+            large_message_await(u, part, waves);
+        } else if (waves && u->known) {
+            delivery_due(u->known, part.revision); /* It gets a view, even an empty one. */
+        }
+    }
+}
+
 static void send_to_view(struct node *n, struct view *v, const struct watch_batch *batches,
-                         size_t count)
+                         size_t count, bool large)
 {
     struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct view_changes h = collect_changes(batches, count, &n->apply);
-    int64_t revision = batches[0].changes[0]->now->mod_revision;
-    if ((h.environments && update_inheritance(n, v, revision)) || send_per_subscriber(n, v, h) ||
-        !h.n)
+    struct view_changes h = measure_changes(batches, count);
+    int64_t revision = h.part.revision;
+    if (h.environments && update_inheritance(n, v, revision))
+        return;
+    if (large && h.n) {
+        send_later(n, v, h.part);
+        return;
+    }
+    collect_changes(batches, count, &n->apply, &h);
+    if (send_per_subscriber(n, v, h) || !h.n)
         return;
     buf_shrink(tail, KEEP_BYTES);
     if (!push_encode_changes(n->machine.kv, v->scope, h.changes, h.n, &n->apply, tail))
@@ -385,7 +454,7 @@ static void send_to_view(struct node *n, struct view *v, const struct watch_batc
         if (u->behind || u->resolved || u->seen >= revision)
             continue;
         if (accepts_changes(u)) {
-            send_changes(u, revision, buf_all(tail));
+            subscription_send_changes(u, revision, buf_all(tail), false);
         } else {
             fall_behind(u, revision);
             n->metrics.push_fell_behind++;
@@ -397,6 +466,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
 {
     struct watch_batch *batches;
     size_t total;
+    bool large = is_large(n, changes, count);
     watch_match_changes(n->state.streams->subscriptions->hub, changes, count, &n->apply, &batches,
                         &total);
     for (size_t i = 0, end; i < total; i = end) {
@@ -404,7 +474,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
         CHECK(batches[i].watcher->id == OF_VIEW);
         for (end = i + 1; end < total && batches[end].watcher->owner == v; end++)
             ;
-        send_to_view(n, v, &batches[i], end - i);
+        send_to_view(n, v, &batches[i], end - i, large);
     }
     struct rollout_delta w = newest_step(n);
     if (w.before == w.after)
@@ -422,10 +492,15 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
 /* Returns the index after the last change with the same revision as change `from`. */
 static size_t revision_end(const struct watch_batch *b, size_t from)
 {
-    size_t end = from + 1;
-    while (end < b->n && b->changes[end]->now->mod_revision == b->changes[from]->now->mod_revision)
-        end++;
-    return end;
+    size_t low = from + 1, high = b->n;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (b->changes[middle]->now->mod_revision == b->changes[from]->now->mod_revision)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
 }
 
 /* Encodes the revision that starts at index `from` of a batch of past changes. The result is
@@ -475,6 +550,12 @@ static void send_rollout_history(struct node *n, struct subscription *u,
     struct rollout_delta w = rollout_delta_between_revisions(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
+        if (end - i > SMALL_MESSAGE_CHANGES_MAX) {
+            struct revision_part part = revision_part_of(batch->changes + i, end - i);
+            w = rollout_delta_between_revisions(n, part.revision - 1, part.revision, &scratch);
+            large_message_await(u, part, &w);
+            break;
+        }
         rollout_delta_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
             rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &scratch);
@@ -483,7 +564,7 @@ static void send_rollout_history(struct node *n, struct subscription *u,
             break;
         }
         if (text.len)
-            send_own_changes(u, w.revision, text);
+            subscription_send_changes(u, w.revision, text, true);
         admit_charge_stream_bytes(u->stream->call, ENCODING_COST * text.len);
     }
     arena_close(&scratch);
@@ -506,6 +587,10 @@ static void send_history(struct node *n, const struct watch_batch *batch)
     for (size_t i = 0, end; i < batch->n; i = end) {
         int64_t revision = batch->changes[i]->now->mod_revision;
         end = revision_end(batch, i);
+        if (end - i > SMALL_MESSAGE_CHANGES_MAX) {
+            large_message_await(u, revision_part_of(batch->changes + i, end - i), NULL);
+            return;
+        }
         struct span text = encode_past_revision(n, u->view, batch, i);
         if (!text.len)
             continue;
@@ -515,7 +600,7 @@ static void send_history(struct node *n, const struct watch_batch *batch)
         }
         if (s->due < revision)
             s->due = revision;
-        send_changes(u, revision, text);
+        subscription_send_changes(u, revision, text, false);
     }
 }
 
@@ -545,7 +630,8 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     struct call *call = u->stream->call;
-    return admit_stream_has_drained(call) && !login_stream_credential_ended(call, u->stream->user);
+    return !u->awaited && admit_stream_has_drained(call) &&
+           !login_stream_credential_ended(call, u->stream->user);
 }
 
 bool subscriptions_await_space(const struct node *n)

@@ -17,8 +17,9 @@ struct view {
      * it. It is valid only during catch-up step number `past_step`. */
     struct view_history *past;
     uint64_t past_step;
-    int64_t delivered_revision; /* the last revision delivered to the view */
-    int64_t noted_ms;           /* see subscription_note_uncounted_view */
+    struct large_message *large; /* the messages that are being prepared for the view */
+    int64_t delivered_revision;  /* the last revision delivered to the view */
+    int64_t noted_ms;            /* see subscription_note_uncounted_view */
 };
 
 /* A batch of history, encoded once for all subscribers of a view. */
@@ -44,6 +45,8 @@ struct subscription {
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;
+    /* If set, the replay is paused until this message has been sent. */
+    struct large_message *awaited;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
     /* A resuming client's labels may have changed since its last connection, so rollouts may now
@@ -87,6 +90,10 @@ void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions);
  * subscription id and, if the cluster is a region, the session token. */
 struct buf *subscription_begin_message(struct subscription *subscription,
                                        enum push_server_type type);
+/* Sends the body of a "changes" message. If it was computed for the subscriber's rollout waves,
+ * `is_own` records that this subscriber must acknowledge `revision`. */
+void subscription_send_changes(struct subscription *u, int64_t revision, struct span body,
+                               bool is_own);
 /* Resumes the subscription from the revision that the client has. */
 void subscription_resume_at(struct subscription *subscription, const struct push_message *m);
 /* Called every second. If a client's revision is newer than the store's, as after a restore, tells

@@ -19,17 +19,24 @@ bool rollout_delta_affects(const struct rollout_delta *delta, const struct deliv
            (delta->before != delta->after && rest_subscription_in_rollout(scope, delta->before));
 }
 
-struct span rollout_encode_changes_for_client(struct node *n, struct rollout_delta *delta,
-                                              const struct delivery_scope *scope,
-                                              struct span labels, struct arena *arena)
+struct rollout_update_input rollout_delta_for_client(const struct node *n,
+                                                     const struct rollout_delta *delta,
+                                                     struct span labels)
 {
     const struct kv *kv = n->machine.kv;
-    struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct rollout_update_input step = {
+    return (struct rollout_update_input){
         rollout_make_client_view(delta->before, kv, delta->from, labels),
         rollout_make_client_view(delta->after, kv, delta->revision, labels), delta->changes,
         delta->n, delta->anew
     };
+}
+
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_delta *delta,
+                                              const struct delivery_scope *scope,
+                                              struct span labels, struct arena *arena)
+{
+    struct buf *tail = &n->state.streams->subscriptions->tail;
+    struct rollout_update_input step = rollout_delta_for_client(n, delta, labels);
     struct waves_encoded_changes *t = delta->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;

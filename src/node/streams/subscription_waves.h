@@ -30,6 +30,10 @@ bool rollout_delta_affects(const struct rollout_delta *delta, const struct deliv
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
 bool rollouts_may_affect_subscription_since(const struct node *n,
                                             const struct delivery_scope *scope, int64_t revision);
+/* Returns the delta as a subscriber with these labels sees it. */
+struct rollout_update_input rollout_delta_for_client(const struct node *n,
+                                                     const struct rollout_delta *delta,
+                                                     struct span labels);
 /*
  * Returns the message body that follows push_begin_message for a subscriber with these labels, or
  * an empty span if there is nothing to send.

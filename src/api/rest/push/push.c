@@ -546,29 +546,6 @@ static bool draft_change(struct jsonw *w, const struct kv_version *now, int64_t 
     return true;
 }
 
-bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
-                         const struct kv_change *const *changes, size_t n, struct arena *arena,
-                         struct buf *out)
-{
-    struct jsonw w;
-    int64_t draft = -1;
-    bool any = false;
-    CHECK(n > 0);
-    jsonw_open(&w, out);
-    buf_format(out, "\"revision\":%lld,\"changes\":", (long long)changes[0]->now->mod_revision);
-    jsonw_array(&w);
-    for (size_t i = 0; i < n; i++) {
-        const struct kv_version *now = changes[i]->now;
-        any = (s->kind == DELIVERY_DRAFTS  ? draft_change(&w, now, &draft)
-               : s->kind == DELIVERY_FLAGS ? flag_change(&w, kv, s, now, arena)
-                                           : config_change(&w, kv, s, now, arena)) ||
-              any;
-    }
-    jsonw_array_end(&w);
-    buf_u8(out, '}');
-    return any;
-}
-
 /* ---- the same for one subscriber, while rollouts are under way ---- */
 
 static enum keys_prefix_id keys_of(const struct delivery_scope *s)
@@ -599,16 +576,7 @@ bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct r
     return false;
 }
 
-struct stepping {
-    const struct delivery_scope *scope;
-    const struct rollout_update_input *step;
-    struct arena *arena;
-    struct jsonw w;
-    struct map seen; /* names, by their hash */
-    bool any;
-};
-
-static const struct kv_version *served(struct stepping *x, const struct rollout_view *view,
+static const struct kv_version *served(struct push_encoder *x, const struct rollout_view *view,
                                        struct span name, size_t *level)
 {
     for (*level = 0; *level < x->scope->n_levels; ++*level) {
@@ -621,10 +589,11 @@ static const struct kv_version *served(struct stepping *x, const struct rollout_
     return NULL;
 }
 
-static void step_key(struct stepping *x, struct span key)
+static void step_key(struct push_encoder *x, const struct rollout_update_input *step,
+                     struct span key)
 {
     const struct delivery_scope *s = x->scope;
-    const struct rollout_view *after = &x->step->after;
+    const struct rollout_view *after = &step->after;
     struct span *name = ARENA_NEW(x->arena, struct span);
     size_t level;
     if (!looks_at(s, key, name))
@@ -633,9 +602,9 @@ static void step_key(struct stepping *x, struct span key)
     if (seen && span_equal(*seen, *name))
         return;
     map_set(&x->seen, hash_bytes(*name, 0), name);
-    const struct kv_version *old = served(x, &x->step->before, *name, &level);
+    const struct kv_version *old = served(x, &step->before, *name, &level);
     const struct kv_version *v = served(x, after, *name, &level);
-    if (v == old && !x->step->anew)
+    if (v == old && !step->anew)
         return;
     x->any = true;
     if (!v)
@@ -646,39 +615,78 @@ static void step_key(struct stepping *x, struct span key)
         config_item_load_and_encode_json(&x->w, after->kv, after, v, s->environment);
 }
 
-static void step_set(struct stepping *x, const struct rollout_set *set)
+static void step_set(struct push_encoder *x, const struct rollout_update_input *step,
+                     const struct rollout_set *set)
 {
     for (size_t i = 0; i < set->n; i++)
         for (size_t k = 0; set->items[i]->state.n_waves && k < set->items[i]->plan.n_changes; k++)
-            step_key(x, set->items[i]->plan.changes[k].key);
+            step_key(x, step, set->items[i]->plan.changes[k].key);
     for (size_t i = 0; i < set->n_overrides; i++)
-        step_key(x, set->overrides[i]);
+        step_key(x, step, set->overrides[i]);
+}
+
+/* ---- the body of a "changes" message ---- */
+
+void push_encoder_open(struct push_encoder *e, const struct delivery_scope *s, int64_t revision,
+                       struct arena *arena, struct buf *out)
+{
+    *e = (struct push_encoder){ .scope = s, .arena = arena, .draft = -1 };
+    map_open(&e->seen, arena->alloc);
+    jsonw_open(&e->w, out);
+    buf_format(out, "\"revision\":%lld,\"changes\":", (long long)revision);
+    jsonw_array(&e->w);
+}
+
+void push_encoder_add(struct push_encoder *e, const struct kv *kv,
+                      const struct rollout_update_input *waves, const struct kv_version *written)
+{
+    const struct delivery_scope *s = e->scope;
+    struct span key = kv_key(written);
+    bool is_shared = s->kind == DELIVERY_FLAGS &&
+                     (span_starts(key, keys_prefix(KEYS_FLAGSET)) || segment_is_key(key));
+    if (waves && !is_shared)
+        step_key(e, waves, key);
+    else if (s->kind == DELIVERY_DRAFTS)
+        e->any |= draft_change(&e->w, written, &e->draft);
+    else if (s->kind == DELIVERY_FLAGS)
+        e->any |= flag_change(&e->w, kv, s, written, e->arena);
+    else
+        e->any |= config_change(&e->w, kv, s, written, e->arena);
+}
+
+bool push_encoder_close(struct push_encoder *e, const struct rollout_update_input *waves)
+{
+    if (waves && (waves->before.set != waves->after.set || waves->anew)) {
+        step_set(e, waves, waves->after.set);
+        step_set(e, waves, waves->before.set);
+    }
+    jsonw_array_end(&e->w);
+    buf_u8(e->w.out, '}');
+    map_close(&e->seen);
+    return e->any;
+}
+
+bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
+                         const struct kv_change *const *changes, size_t n, struct arena *arena,
+                         struct buf *out)
+{
+    struct push_encoder e;
+    CHECK(n > 0);
+    push_encoder_open(&e, s, changes[0]->now->mod_revision, arena, out);
+    for (size_t i = 0; i < n; i++)
+        push_encoder_add(&e, kv, NULL, changes[i]->now);
+    return push_encoder_close(&e, NULL);
 }
 
 bool rest_encode_rollout_update(const struct delivery_scope *s,
                                 const struct rollout_update_input *step, struct arena *arena,
                                 struct buf *out)
 {
-    struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { .out = out } };
-    map_open(&x.seen, arena->alloc);
-    buf_format(out, "\"revision\":%lld,\"changes\":", (long long)step->after.revision);
-    jsonw_array(&x.w);
-    for (size_t i = 0; i < step->n; i++) {
-        const struct kv_version *now = step->changes[i]->now;
-        if (s->kind == DELIVERY_FLAGS &&
-            (span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)) || segment_is_key(kv_key(now))))
-            x.any = flag_change(&x.w, step->after.kv, s, now, arena) || x.any;
-        else
-            step_key(&x, kv_key(now));
-    }
-    if (step->before.set != step->after.set || step->anew) {
-        step_set(&x, step->after.set);
-        step_set(&x, step->before.set);
-    }
-    jsonw_array_end(&x.w);
-    buf_u8(out, '}');
-    map_close(&x.seen);
-    return x.any;
+    struct push_encoder e;
+    push_encoder_open(&e, s, step->after.revision, arena, out);
+    for (size_t i = 0; i < step->n; i++)
+        push_encoder_add(&e, step->after.kv, step, step->changes[i]->now);
+    return push_encoder_close(&e, step);
 }
 
 void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out)

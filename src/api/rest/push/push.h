@@ -1,6 +1,7 @@
 /* push: the messages of /v1/subscribe, which push.def lists, and /v1/deliveries. */
 #pragma once
 #include "api/rest/rest.h"
+#include "base/map.h"
 #include "core/delivery/delivery.h"
 
 /* The types of message that a client sends. */
@@ -109,14 +110,36 @@ bool push_is_environment_key(struct span key);
 bool push_encode_changes(const struct kv *kv, const struct delivery_scope *s,
                          const struct kv_change *const *changes, size_t n, struct arena *arena,
                          struct buf *out);
+/* A longer body is replaced by a "compacted" message, after which a client reads its values by
+ * pages. libconfman would otherwise break off the stream at 64 MiB, and resume it forever. */
+enum { PUSH_CHANGES_BYTES_MAX = 60 << 20 };
+
+/* Encodes the same body write by write, so that a large revision can take several steps. `waves`
+ * is NULL, or has the rollouts that the subscriber takes part in before and after the revision. */
+struct push_encoder {
+    const struct delivery_scope *scope;
+    struct arena *arena;
+    struct jsonw w;
+    struct map seen; /* the names that were compared under rollouts, by their hash */
+    int64_t draft;   /* the last draft that was listed */
+    bool any;        /* some write so far affects the subscription */
+};
+struct rollout_update_input;
+void push_encoder_open(struct push_encoder *e, const struct delivery_scope *s, int64_t revision,
+                       struct arena *arena, struct buf *out);
+void push_encoder_add(struct push_encoder *e, const struct kv *kv,
+                      const struct rollout_update_input *waves, const struct kv_version *written);
+/* Ends the body, and returns e->any. */
+bool push_encoder_close(struct push_encoder *e, const struct rollout_update_input *waves);
+
 /* Appends the start of a message: the opening brace, the type and the subscription's id. */
 void push_begin_message(enum push_server_type tell, int64_t id, struct buf *out);
 
 /* ---- view.c: the resolved configs of a subscription ---- */
 
 enum {
-    PUSH_VIEW_CONFIGS_MAX = 10000,
-    PUSH_VIEW_BYTES_MAX = 8 << 20, /* total size of a subscription's encoded configs */
+    PUSH_VIEW_CONFIGS_MAX = 25000,  /* as many as one change can write */
+    PUSH_VIEW_BYTES_MAX = 16 << 20, /* total size of a subscription's encoded configs */
     /* Limits the work of resolving one subscription's references. The work is the bytes processed
      * plus a cost for each reference; see resolve_reset_limits. */
     PUSH_VIEW_WORK_MAX = 32 << 20,
