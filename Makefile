@@ -336,6 +336,7 @@ ifndef AGAINST
 	@tests/py tests/perf/fleet.py --plain
 	@tests/py tests/perf/rollouts.py
 	@tests/py tests/perf/imports.py
+	@tests/py tests/perf/large_change.py
 	@tests/py tests/perf/handshakes.py
 	@tests/py tests/perf/threads.py
 	@tests/py tests/perf/lookups.py
