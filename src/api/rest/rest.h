@@ -142,7 +142,7 @@ struct rest_call {
 
 /* The one path that takes a larger body than others: a file to import. */
 #define REST_LARGE_PATH "/v1/import"
-enum { REST_LARGE_BYTES_MAX = BATCH_FILE_MAX };
+enum { REST_LARGE_BYTES_MAX = IMPORT_FILE_MAX };
 
 /* Whether the path belongs to this door: "/v1" or below, OFREP's "/ofrep/v1", Prometheus', Spring's
  * "/spring/". */

@@ -37,7 +37,7 @@ static void add_load(const struct directory_command *r, struct load *l,
 
 static bool fits(const struct directory_command *r, struct load l)
 {
-    return l.changes <= (r->change_log.len ? CHANGES_MAX / 2 : CHANGES_MAX) &&
+    return l.changes <= (r->change_log.len ? TXN_CHANGES_MAX / 2 : TXN_CHANGES_MAX) &&
            l.bytes <= STEP_BYTES_MAX;
 }
 
@@ -67,7 +67,7 @@ struct orderer {
     struct plan_simulation state;
     VEC(struct planned_change *) waiting;
     struct planned_change **taken; /* the next slot to fill in run->changes, in execution order */
-    struct planned_change *group[CHANGES_MAX + 1];
+    struct planned_change *group[TXN_CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
     /* A config or flag that will be invalid between two steps of the apply, shown to the user as an
@@ -297,7 +297,7 @@ static size_t count_fitting(const struct directory_command *r, struct plan_step 
     size_t n = 0;
     for (size_t i = 0; i < rest.n; i++) {
         add_load(r, &load, rest.changes[i]);
-        if (n && (!fits(r, load) || load.changes + load.lookups > CHANGES_MAX))
+        if (n && (!fits(r, load) || load.changes + load.lookups > TXN_CHANGES_MAX))
             break;
         if (i + 1 == rest.n || !rest.changes[i + 1]->joins_previous)
             n = i + 1;

@@ -405,7 +405,7 @@ static bool may_need_earlier_steps(struct directory_command *r, struct plan_step
 static int dry_run_independent(const struct checker *k, struct plan_step step, bool strictly,
                                const struct jdoc **answer)
 {
-    struct planned_change *kept[CHANGES_MAX];
+    struct planned_change *kept[TXN_CHANGES_MAX];
     struct plan_step rest = { kept, 0 };
     size_t deletions = 0;
     for (size_t i = 0; i < step.n; i++) {
@@ -677,7 +677,7 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
 static void find_reach_of_each(struct directory_command *r)
 {
     const struct checker k = { .run = r, .as_draft = true };
-    for (size_t i = 0; r->client && r->changes.n <= CHANGES_MAX && i < r->changes.n; i++) {
+    for (size_t i = 0; r->client && r->changes.n <= TXN_CHANGES_MAX && i < r->changes.n; i++) {
         const struct jdoc *answer;
         if (!r->changes.items[i]->kind->txn_kind)
             continue;
@@ -703,7 +703,7 @@ const char *directory_check_fits_draft(struct directory_command *r, bool as_roll
                                 directory_object_label(c->kind, c->name, r->arena));
     }
     /* A larger draft is published as a batch, which cannot write schemas. */
-    if (r->steps.n <= 1 || (schemas ? r->changes.n <= CHANGES_MAX / (r->change_log.len ? 2 : 1)
+    if (r->steps.n <= 1 || (schemas ? r->changes.n <= TXN_CHANGES_MAX / (r->change_log.len ? 2 : 1)
                                     : !as_rollout && !r->is_old_cluster))
         return NULL;
     return arena_format(

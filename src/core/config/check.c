@@ -382,9 +382,8 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                   v->stored[IMPACT_AFTER]) ||
         c->impact.over)
         return;
-    /* Allow the write if the value was already invalid before it. Do not allow this for a step of a
-     * batch, because an earlier step of the same batch may have made the value invalid. */
-    if (!c->impact.txn->pending && was_invalid(c, v, schema))
+    /* Allow the write if the value was already invalid before it. */
+    if (was_invalid(c, v, schema))
         return;
     struct config_error f = error_about(c, v);
     f.by = span_equal(f.key, v->name) ? "schema" : NULL;
@@ -394,17 +393,6 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                           f.by ? "the resolved value" : "a config that depends on this change",
                           SPAN_ARG(f.environment));
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
-}
-
-/* True if a batch step can skip validating the value `v` against the schema. The batch validated
- * `v` before it started, and neither `v` nor the schema has changed since. Skipping keeps the step
- * within its work budget when thousands of values depend on one key. */
-static bool batch_has_checked(struct validator *c, const struct kv_version *schema,
-                              const struct impact_value *v)
-{
-    struct pending_writes *batch = c->impact.txn->pending;
-    return batch && schema && !batch_key_changed_since_plan(batch, kv_key(schema)) &&
-           !batch_config_may_have_changed(&c->impact, v, c->scratch);
 }
 
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
@@ -423,7 +411,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         const struct schema *written;
         impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!config_find_schema_after_txn(c, walk.name, &rule, &written) ||
-            batch_has_checked(c, rule, v) || schema_is_foreign_to(c->kv, walk.name, v->cause))
+            schema_is_foreign_to(c->kv, walk.name, v->cause))
             continue;
         if (schema_could_leak_values_to_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
@@ -471,10 +459,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* If this write ends the rollout, leave the rollout out of the result. The exception is a
-         * write with more than KV_OPS_MAX operations: it is split into several transactions, and
-         * the rollout is still running during the first ones. */
-        if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
+        if (!ends)
             others->items[others->n++] = all->items[i];
     }
     return others;
@@ -617,7 +602,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = m, .value = v, .arena = c->scratch };
         while (c->guards && guard_walk_next(&w))
             enforce_guard(c, &w);
-        if (c->schemas && !v->spring && !c->consent->batch_step)
+        if (c->schemas && !v->spring)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
@@ -717,7 +702,7 @@ static bool check_change(struct validator *c, struct span key, struct span value
      * cycle or need a missing secret. */
     if (deletes && !c->consent->forced && check_cycles(c, &config))
         config_check_secret_refs(c, key, true);
-    return deletes || c->consent->batch_step || check_config(c, &config);
+    return deletes || check_config(c, &config);
 }
 
 static bool can_be_rolled_out(struct span key)
@@ -731,7 +716,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
 {
     const struct config_write_options *meant = c->consent;
     struct config_error f = { .by = NULL };
-    if (!c->callbacks->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
+    if (!c->callbacks->rollouts || meant->rollout || meant->as_draft)
         return;
     const struct rollout *r = rollout_find_active_by_changed_key(
         rollout_get_rollouts_still_in_effect(c->callbacks->rollouts), key);
@@ -773,8 +758,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
     struct config_error f;
     const struct config_write_options *meant = c->consent;
     bool accepted = meant->accepted;
-    if (meant->batch_step ||
-        (accepted && (meant->rollout || meant->forced || meant->restores_all)) ||
+    if ((accepted && (meant->rollout || meant->forced || meant->restores_all)) ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;
@@ -852,7 +836,6 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);
     c->writes_schemas = config_txn_writes_schemas(txn);
-    c->written = c->writes_schemas ? ARENA_ARRAY(&c->kept, struct schema *, KV_OPS_MAX) : NULL;
     c->schemas = c->writes_schemas ||
                  kv_has_keys(kv, keys_prefix(KEYS_SCHEMA), keys_prefix_end(KEYS_SCHEMA));
     c->guards = !c->consent->overrides &&
@@ -864,8 +847,6 @@ static void validator_close(struct validator *c)
     if (c->variants)
         feature_flag_variant_validator_close(c->variants);
     c->variants = NULL;
-    for (size_t i = 0; c->writes_schemas && i < KV_OPS_MAX; i++)
-        schema_free(c->written[i]);
     arena_close(c->scratch);
     arena_close(&c->kept);
 }
@@ -889,6 +870,7 @@ enum err config_validate_txn(const struct config_callbacks *cb,
     report_reach(&c);
     enum err e = c.err == ERR_OK && configs && compares ? add_compares(&c, txn, compares) : c.err;
     validator_close(&c);
+    config_free_written_schemas(&c);
     return e;
 }
 
@@ -912,54 +894,64 @@ enum err config_check_guards(const struct config_callbacks *cb,
     return c.err;
 }
 
-/* ---- incremental checks ---- */
+/* ---- validation in steps ---- */
 
 struct config_validator {
     struct validator checking;
     const struct kv_txn *all;
-    struct read_set *reads;
-    size_t at;
 };
 
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,
-                                               const struct kv_txn *txn, struct read_set *reads,
-                                               struct arena *arena, struct config_errors *errors)
+                                               const struct kv_txn *txn, struct arena *arena,
+                                               struct config_errors *errors)
 {
-    struct config_validator *r = ARENA_NEW(arena, struct config_validator);
-    r->checking =
+    struct config_validator *v = ARENA_NEW(arena, struct config_validator);
+    v->checking =
         (struct validator){ .callbacks = cb, .consent = options, .arena = arena, .errors = errors };
-    r->all = txn;
-    r->reads = reads;
-    return r;
+    v->all = txn;
+    return v;
 }
 
-enum err config_validator_check_next_changes(struct config_validator *r, const struct kv *kv,
-                                             size_t budget, bool *more)
+enum err config_validator_check(struct config_validator *v, const struct kv *kv, size_t from,
+                                size_t to, struct guard_counts *deleted, bool *stop)
 {
-    struct validator *c = &r->checking;
+    struct validator *c = &v->checking;
     struct arena scratch;
     bool configs = false, go_on = true;
-    size_t from = r->at;
-    validator_open(c, kv, r->all, &scratch);
-    c->resolving.seen = c->schemas || c->guards ? NULL : r->reads;
-    for (; budget && r->at < r->all->n_success && go_on; budget--, r->at++) {
-        go_on = check_op(c, &r->all->success[r->at], &configs);
+    validator_open(c, kv, v->all, &scratch);
+    c->resolving.seen = NULL; /* The caller observes the store's reads instead. */
+    c->checked_ancestors = false;
+    c->deleted = *deleted;
+    c->deleted.n = 0;
+    for (size_t i = from; i < to && go_on; i++) {
+        go_on = check_op(c, &v->all->success[i], &configs);
         arena_reset(&scratch);
     }
     if (configs && go_on)
-        check_impact(c, from, r->at);
-    *more = go_on && !c->impact.over && r->at < r->all->n_success;
-    if (!*more)
-        check_deleted(c);
+        check_impact(c, from, to);
+    *deleted = c->deleted;
+    *stop = !go_on || c->impact.over || c->errors->more;
     report_reach(c);
     validator_close(c);
-    return c->err == ERR_OK || *more ? ERR_OK : c->err;
+    return c->err;
 }
 
-void config_validator_close(struct config_validator *r)
+enum err config_validator_check_deletions(struct config_validator *v, const struct kv *kv,
+                                          const struct guard_counts *deleted)
 {
-    CHECK(r->at <= r->all->n_success); /* nothing to free: the arena owns the memory */
+    struct validator *c = &v->checking;
+    struct arena scratch;
+    validator_open(c, kv, v->all, &scratch);
+    c->deleted = *deleted;
+    check_deleted(c);
+    validator_close(c);
+    return c->err;
+}
+
+void config_validator_close(struct config_validator *v)
+{
+    config_free_written_schemas(&v->checking);
 }
 
 void config_validate_request(const struct config_callbacks *cb,
@@ -970,7 +962,9 @@ void config_validate_request(const struct config_callbacks *cb,
 {
     *out = (struct change_outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = set };
     *compares = (struct kv_txn){ 0 };
-    enum err e = config_validate_txn(cb, options, kv, &r->txn, arena, compares, &out->faults);
+    enum err e = set && set->is_validated
+                     ? ERR_OK
+                     : config_validate_txn(cb, options, kv, &r->txn, arena, compares, &out->faults);
     if (e == ERR_OK && !dry_run)
         return;
     enum err may = config_authorize(cb, r);

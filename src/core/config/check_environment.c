@@ -13,10 +13,9 @@ bool config_require_environment(struct validator *c, struct span name)
     bool written;
     if (span_equal(name, c->known_environment))
         return true;
-    /* A rollback restores what once existed, and a batch was validated as a whole. etcd's clients
-     * write in the order of the keys, in which configs come before environments. */
-    if (c->consent->raw || c->consent->accepted || c->consent->batch_step ||
-        c->consent->restores_all || c->consent->assumes_environment ||
+    /* A rollback restores what once existed. etcd's clients write in the order of the keys, in which configs come before environments. */
+    if (c->consent->raw || c->consent->accepted || c->consent->restores_all ||
+        c->consent->assumes_environment ||
         !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||
         config_lookup_after_txn(c->kv, c->impact.txn, NULL,
                                 environment_record_key(c->scratch, name), 0, &written, &record)) {
@@ -90,7 +89,7 @@ static void check_lost_ancestors(struct validator *c, struct span key)
         .world = c->callbacks, .kv = c->kv, .txn = c->impact.txn, .arena = &c->kept
     };
     if (c->err != ERR_OK || c->consent->forced || c->consent->restores_all ||
-        c->consent->batch_step || c->checked_ancestors || !loses_ancestor(c, environment))
+        c->checked_ancestors || !loses_ancestor(c, environment))
         return;
     c->checked_ancestors = true; /* One analysis covers all environments of the transaction. */
     impact_find_values_affected_by_txn(&m, 0, m.txn->n_success);
@@ -128,12 +127,11 @@ static void check_inheritance(struct validator *c, struct span key, bool deletes
     const char *why;
     c->changes_environments = true;
     /* These changes to an environment need no check:
-     * - A batch step, because the whole batch was validated in advance.
      * - A forced deletion.
      * - A deletion by a full rollback. At the revision being restored, the environment may already
      *   have had children but no stored record. That is valid, so deleting the record does not
      *   break the children. */
-    if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
+    if (deletes && (c->consent->forced || c->consent->restores_all))
         return;
     enum err e = deletes
                      ? environment_check_no_orphans(c->callbacks, c->kv, txn, key, c->scratch, &why)

@@ -13,7 +13,7 @@ static void require_unchanged(struct validator *c, struct span key)
 {
     const struct kv_txn *txn = c->impact.txn;
     const struct kv_version *now = kv_get(c->kv, key, 0);
-    if (txn->n_success > KV_OPS_MAX || c->consent->batch_step)
+    if (txn->n_success > KV_OPS_MAX)
         return;
     for (size_t i = 0; i < txn->n_compares; i++)
         if (txn->compares[i].target == KV_IF_MOD && span_equal(txn->compares[i].key, key))
@@ -42,7 +42,7 @@ void config_check_flag_switch(struct validator *c, const struct kv_op *op, struc
     if (!span_starts(key, keys_prefix(KEYS_FLAG)))
         return;
     require_unchanged(c, key);
-    if (c->consent->forced || c->consent->batch_step) /* A mirror's raw writes are forced. */
+    if (c->consent->forced) /* A mirror's raw writes are forced. */
         return;
     if (op->type == KV_OP_PUT)
         why = c->consent->raw ? judge_raw_put(c, &op->put) : NULL;

@@ -18,8 +18,13 @@ struct validator {
     bool conflicts_with_rollouts;  /* true if the write must fail during a rollout of its keys */
     bool schemas, guards;          /* true if any schemas or guards exist */
     bool warned_of_secret, writes_schemas;
-    size_t secret_bytes;     /* of configs and secrets that secret_refs.c has read */
-    struct schema **written; /* for each operation that puts a schema, once it is used */
+    size_t secret_bytes; /* of configs and secrets that secret_refs.c has read */
+    /* The transaction's own schemas that were used last, each with the address of its text. */
+    struct written_schema {
+        const uint8_t *text;
+        struct schema *compiled;
+    } written[CHANGE_SCHEMAS_MAX];
+    size_t n_compiled;
     struct guard_counts deleted;
     struct resolve_context resolving;
     struct read_set seen; /* keys read while resolving references */
@@ -41,6 +46,7 @@ bool config_txn_writes_schemas(const struct kv_txn *txn);
  * NULL, the transaction's own, which is *written. */
 bool config_find_schema_after_txn(struct validator *c, struct span name,
                                   const struct kv_version **stored, const struct schema **written);
+void config_free_written_schemas(struct validator *c);
 /* `put` is NULL for a deletion. */
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
 /* These return false after an error about an unknown environment. */
@@ -54,8 +60,3 @@ void config_check_flag_needs(struct validator *c, const struct kv_put *put);
 void config_check_flag_switch(struct validator *c, const struct kv_op *op, struct span key);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
-
-/* True if another client's write may have changed the resolved value of the config `v` since the
- * batch was first validated. Use this only while validating a step of a batch. */
-bool batch_config_may_have_changed(const struct impact *m, const struct impact_value *v,
-                                   struct arena *arena);

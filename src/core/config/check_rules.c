@@ -44,29 +44,45 @@ static struct span written_key(const struct kv_op *op)
 
 bool config_txn_writes_schemas(const struct kv_txn *txn)
 {
-    for (size_t i = 0; txn->n_success <= KV_OPS_MAX && i < txn->n_success; i++)
+    size_t from = config_txn_seek(txn, keys_prefix(KEYS_SCHEMA));
+    for (size_t i = from; i < txn->n_success && i < from + KV_OPS_MAX; i++)
         if (span_starts(written_key(&txn->success[i]), keys_prefix(KEYS_SCHEMA)))
             return true;
     return false;
+}
+
+static const struct schema *compile_written(struct validator *c, struct span text)
+{
+    for (const struct written_schema *s = c->written; s < c->written + CHANGE_SCHEMAS_MAX; s++)
+        if (s->compiled && s->text == text.data)
+            return s->compiled;
+    if (c->err == ERR_SCHEMA_INVALID)
+        return NULL;
+    struct written_schema *s = &c->written[c->n_compiled++ % CHANGE_SCHEMAS_MAX];
+    schema_free(s->compiled);
+    *s =
+        (struct written_schema){ text.data, schemas_compile_uncached(c->callbacks->schemas, text) };
+    c->err = s->compiled ? c->err : ERR_SCHEMA_INVALID;
+    return s->compiled;
+}
+
+void config_free_written_schemas(struct validator *c)
+{
+    for (size_t i = 0; i < c->n_compiled && i < CHANGE_SCHEMAS_MAX; i++)
+        schema_free(c->written[i].compiled);
 }
 
 bool config_find_schema_after_txn(struct validator *c, struct span name,
                                   const struct kv_version **stored, const struct schema **written)
 {
     struct span key = config_build_schema_or_guard_key(KEYS_SCHEMA, name, c->scratch);
-    *stored = NULL;
-    *written = NULL;
-    for (size_t i = 0; c->writes_schemas && i < c->impact.txn->n_success; i++) {
-        const struct kv_op *op = &c->impact.txn->success[i];
-        if (!span_equal(written_key(op), key))
-            continue;
-        if (op->type == KV_OP_PUT && !c->written[i] && c->err != ERR_SCHEMA_INVALID)
-            c->written[i] = schemas_compile_uncached(c->callbacks->schemas, op->put.value);
-        if (op->type == KV_OP_PUT && !c->written[i])
-            c->err = ERR_SCHEMA_INVALID;
-        return (*written = c->written[i]) != NULL;
-    }
-    return (*stored = kv_get(c->kv, key, 0)) != NULL;
+    struct typed_value value;
+    bool is_written = false;
+    bool exists = c->writes_schemas &&
+                  config_lookup_after_txn(c->kv, c->impact.txn, NULL, key, 0, &is_written, &value);
+    *written = is_written && exists ? compile_written(c, value.value) : NULL;
+    *stored = is_written ? NULL : kv_get(c->kv, key, 0);
+    return *written || *stored;
 }
 
 static void on_guard_error(void *context, struct span pointer, const char *why)

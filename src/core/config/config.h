@@ -120,7 +120,7 @@ struct config_callbacks {
     uint64_t (*list_state)(void *context);
     const struct machine *machine; /* may be NULL */
     struct schemas *schemas;
-    const struct links *links; /* index of references; NULL is treated as empty */
+    const struct links *links;            /* index of references; NULL is treated as empty */
     const struct rollout_index *rollouts; /* may be NULL */
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
@@ -161,7 +161,7 @@ struct config_callbacks {
     void *context;
 };
 
-/* Returns the start of this region's range of IDs for drafts, rollouts or batches. Each range has
+/* Returns the start of this region's range of IDs for drafts or rollouts. Each range has
  * `per_era` IDs. After a forced change of the home region, the old and the new home may both write,
  * and separate ranges keep their IDs from colliding. */
 static inline int64_t config_id_base(const struct config_callbacks *callbacks, int64_t per_era)
@@ -176,9 +176,6 @@ enum err config_authorize_read(const struct config_callbacks *callbacks, struct 
 bool config_caller_may_read(const struct config_callbacks *callbacks, struct span key);
 
 struct config_write_options {
-    /* True for a step of a batch that has passed batch_validate_step. References and schemas are
-     * then not checked, because values may be invalid until later steps are written. */
-    bool batch_step;
     bool in_parts;  /* a config may refer to one that a later write brings */
     bool confirmed; /* the caller confirmed a mass deletion */
     /* The caller allows deleting keys that are still referenced, and changing a config's type. */
@@ -354,21 +351,25 @@ size_t links_count(const struct links *l);
 
 enum {
     GUARD_APPROVALS_MAX = 10,
-    /* Maximum changes per transaction: KV_OPS_MAX minus a reserve for compares and extra
-     * operations. Each change counts twice if it has a change log message, which is stored in a
-     * second key. */
-    CHANGES_MAX = KV_OPS_MAX - 8,
-    /* Maximum total size of the values in one transaction. A larger import or rollback is split
-     * into several transactions (a batch). */
-    CHANGE_BYTES_MAX = 24 << 20,
-    CHANGE_LOG_MAX = 1000,  /* bytes in the message that explains a change */
-    CHANGE_ERRORS_MAX = 20, /* errors reported per response */
+    /* The most changes that are planned and validated at once, and written as a transaction with a
+     * compare for each: KV_OPS_MAX minus a reserve. A change with a reason counts twice, because
+     * that is a second key. A larger set, of up to CHANGES_MAX, goes through planner.h. */
+    TXN_CHANGES_MAX = KV_OPS_MAX - 8,
+    CHANGE_BYTES_MAX = 24 << 20, /* of the keys, values and reasons in one revision */
+    /* The limits of a set that is written in parts, one revision each. */
+    CHANGE_PARTS_CHANGES_MAX = 500000,
+    CHANGE_PARTS_BYTES_MAX = 256 << 20,
+    CHANGE_WINDOW_KEYS = 100,  /* about as many keys are planned in one step */
+    CHANGE_INLINE_KEYS = 1000, /* a request that covers more is planned in steps */
+    IMPORT_FILE_MAX = 64 << 20,
+    IMPORT_INLINE_BYTES = 64 << 10, /* a larger file is parsed on another thread */
+    CHANGE_LOG_MAX = 1000,          /* bytes in the message that explains a change */
+    CHANGE_ERRORS_MAX = 20,         /* errors reported per response */
     /* Maximum number of keys scanned under a prefix, at each of the two revisions being
      * compared. */
     CHANGE_KEYS_SCAN_MAX = 10000,
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
-    CHANGE_SCOPES_MAX = 4,
     CHANGE_SCHEMAS_MAX = 20, /* in one list of changes, because each has to be compiled */
     CHANGE_WARNING_MAX = 320,
 };
@@ -383,7 +384,6 @@ struct change {
     bool has_version; /* precondition: the key must be at `version` (the request's if_version) */
     int64_t version;
     bool there; /* true if the key existed before the write */
-    bool same;  /* true if the key already has this value */
     /* The key's stored version. Valid only in the event loop iteration that planned the change. */
     const struct kv_version *before;
 };
@@ -402,6 +402,26 @@ struct flag_list {
     size_t n, unnamed; /* all of them, and those for which the text has no room */
 };
 
+#define CHANGES_LIMIT_MESSAGE "one change can have 25,000 objects, of 24 MiB with their reasons"
+
+/* The piece of its work that a call of change_set.plan must do. The work has sections, such as the
+ * prefixes of a rollback, and each section is a range of names. A function that plans everything
+ * at once ignores all this. */
+struct change_window {
+    size_t section;
+    size_t n_sections; /* The function sets this, unless there is one section. */
+    /* The names are relative to the section's prefix, and an empty one is no bound. The function
+     * may lower `until`, and is then called again for the rest. */
+    struct span from, until;
+    bool
+        is_measuring; /* The present reads only choose `until`, so the plan is not based on them. */
+};
+
+struct change_counts {
+    size_t changed, added, removed;
+};
+
+struct change_planner;
 struct draft_request;
 struct import;
 struct promotion;
@@ -424,14 +444,8 @@ struct change_set {
         struct flag_list stay_off, off_variants;
     } flags;
     struct span file_warnings; /* from parsing an imported file, as a JSON array; may be empty */
-    /* The changes of an import or rollback, if they were computed in advance and are few enough for
-     * one transaction. */
-    const struct change *given;
-    size_t n_given;
-    /* Number of requested changes that were left out of the array `given`, because their keys
-     * already had the requested state. */
-    size_t so_before;
-    struct span log; /* the change log message; empty if none was given */
+    size_t so_before; /* the part of `unchanged` that the plan function has left out of `items` */
+    struct span log;  /* the change log message; empty if none was given */
     bool dry_run;
     uint64_t digest;     /* of the planned changes, which responses call "plan"; 0 if unknown */
     struct span if_plan; /* the digest that the request requires, as text; may be empty */
@@ -444,18 +458,24 @@ struct change_set {
      * none. The only effect is that the response has a list of unapplied changes, which is always
      * empty. */
     bool partial;
-    /* True if changes that exceed one transaction may be split into several (a batch). */
-    bool gathers;
-    /* True if the changes may not fit in one transaction, and must be planned as a batch. */
-    bool large;
+    bool gathers; /* The set may exceed TXN_CHANGES_MAX, or cover many keys. */
+    bool large;   /* It does, and must be planned in steps. */
+    /* Has planned the set in steps, or is NULL. Its result replaces a call of `plan`. */
+    struct change_planner *planner;
+    bool is_validated;            /* The planner has validated `txn`. */
+    bool in_parts;                /* A set that exceeds one revision is written as several. */
+    size_t n_left;                /* the last items, which `txn` leaves for later parts */
+    struct change_counts earlier; /* what earlier parts have written */
     struct change_error faults[CHANGE_ERRORS_MAX];
     size_t n_faults;
-    /* Computes the list of changes (`items`) from the request. Errors: ERR_COMPACTED,
-     * ERR_REVISION_FUTURE, ERR_HISTORY_WIDE. */
+    /* Appends the changes of `window` to `items`. It is called again if the state changes, so it
+     * must depend only on the request and on what it reads from `kv`. The arena lasts until the
+     * next call. Errors: ERR_COMPACTED, ERR_REVISION_FUTURE, and those of authorization. */
     enum err (*plan)(struct change_set *c, const struct kv *kv, struct arena *arena);
-    /* The keys that a rollback covers: all keys under the prefixes in `scopes`, or the individual
+    struct change_window window;
+    /* The keys that a rollback covers: all keys under the prefixes in `scopes`, and the individual
      * keys in `keys`. */
-    struct span scopes[CHANGE_SCOPES_MAX];
+    struct span *scopes;
     size_t n_scopes;
     struct span *keys;
     size_t n_keys;
@@ -464,8 +484,6 @@ struct change_set {
     bool has_version; /* true if the rollback's target is given as a version of one key */
     int64_t at_ms;    /* the rollback's target as Unix time */
     int64_t version;  /* the version to restore, in a rollback of a single key */
-    int64_t undoes;   /* id of the batch being undone, or 0 */
-    int64_t batch;    /* id of the batch that this set was stored as, or 0 */
     /* The request's JSON array of changes. */
     const struct jdoc *list;
     const char *list_at;         /* JSON Pointer to `list` */
@@ -483,13 +501,14 @@ struct change_set {
     struct kv_compare *guards; /* extra compares, at most CHANGE_GUARDS_MAX */
     size_t n_ops, n_guards;
     struct kv_txn txn; /* the transaction to write, if the outcome is OUTCOME_WRITES */
+    const struct request_basis *basis; /* of `txn`; may be NULL */
 };
 
 /* The result of planning a change set. */
 struct change_outcome {
     enum {
         OUTCOME_WRITES,        /* the change set's transaction must be proposed */
-        OUTCOME_LARGE,         /* too large for one transaction; must be written as a batch */
+        OUTCOME_LARGE,         /* the set must be planned in steps */
         OUTCOME_PLANNED,       /* nothing to write: a dry run, or no change has an effect */
         OUTCOME_INVALID,       /* the set has errors, listed in set->faults */
         OUTCOME_RULE_VIOLATED, /* violates a schema, guard or reference; `faults` has the details */
@@ -505,6 +524,8 @@ struct change_outcome {
 
 void change_set_init(struct change_set *c, struct arena *arena);
 struct change *change_set_find(const struct change_set *sorted, struct span key); /* or NULL */
+/* Returns the index of the first item that has this key or a later one. */
+size_t change_set_seek(const struct change_set *sorted, struct span key);
 struct span change_set_digest_text(const struct change_set *c, struct arena *arena);
 /* Records an error. Errors beyond CHANGE_ERRORS_MAX are dropped. */
 void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
@@ -559,8 +580,15 @@ size_t change_append_kv_ops(const struct change_set *c, const struct change *cha
  * "confman/draft" (without the trailing slash) also suffices. */
 enum err draft_check_permission_to_propose(const struct change_set *c,
                                            struct span as_user) MUST_CHECK;
-/* True if the changes are too many or too large for one transaction. */
+/* True if the changes exceed TXN_CHANGES_MAX or CHANGE_BYTES_MAX. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
+size_t change_set_txn_changes_max(const struct change_set *c);
+/* Counts the first n items, and the earlier parts. */
+struct change_counts change_set_count(const struct change_set *c, size_t n);
+/* For a plan function: lowers c->window.until, so that the window has about CHANGE_WINDOW_KEYS keys
+ * below the prefix at the revision (0 for the current one). Returns the errors of kv_page_kept. */
+enum err change_window_fit(struct change_set *c, const struct kv *kv, struct span prefix,
+                           int64_t revision, struct arena *arena) MUST_CHECK;
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
  * effect, and builds the transaction. */
 void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
@@ -603,6 +631,7 @@ struct import {
     bool no_bytes;                            /* the file format has no binary values */
     bool numbers_as_text, references_as_text; /* see struct docfile_options */
     const struct jdoc *document;              /* NULL until the file is parsed */
+    const struct change_set *file;            /* its sorted items, and its errors */
 };
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv,
                                 struct arena *arena) MUST_CHECK;
@@ -612,19 +641,14 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
 bool import_key_is_protected_from_deletion(const struct import *import, struct span name);
-/* Converts the file in c->import to a list of changes (c->items), sorted by key. Does not read the
- * store. */
+/* Converts c->import->document to c->import->file. Does not read the store. */
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 
-/* Adds a compare on the fence key (guard/write_order.c) to the transaction. Imports, rollbacks and
- * writes that change dependencies between configs all put that key, so the transaction fails if one
- * of them commits first. */
+/* These make the transaction compare, and put, the fence key (guard/write_order.c). */
 void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
                                             struct arena *arena);
-/* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
- * Concurrent writes compare that key, and so notice that this transaction committed first
- * (guard/write_order.c). */
 void config_txn_add_fence(struct kv_txn *txn, struct arena *arena);
+struct kv_compare mod_revision_equals(struct span key, int64_t revision);
 
 /* ---- validating a write ---- */
 
@@ -716,7 +740,7 @@ enum err flag_authorize_raw_write(const struct config_callbacks *callbacks, cons
 /* ---- drafts ----
  *
  * A draft is a set of changes that is proposed, discussed, approved and then published as one
- * transaction, immediately or at a scheduled time, or as a batch if it is larger. The key
+ * revision, immediately or at a scheduled time. The key
  * "confman/draft/<id>" holds the changes and the revisions that their keys had when proposed. The
  * draft's author is the last writer of that key, and its edit number is the key's version.
  *
@@ -734,6 +758,7 @@ enum {
     DRAFT_CHANGES_MAX = 10000,
     DRAFT_BYTES_MAX = 4 << 20,
 };
+#define DRAFT_LIMIT_MESSAGE "a draft can have 10,000 changes, of 4 MiB in total: split it"
 #define DRAFT_TIME_MAX 9999999999999 /* Unix time in ms: the year 2286 */
 
 enum draft_verb {
@@ -817,7 +842,7 @@ struct draft {
      * older release scheduled the draft or started the rollout. */
     int64_t scheduled_edit;
     int64_t rollout;            /* the ID of the rollout named in the draft's "/state" key, or 0 */
-    int64_t batch;              /* the same for the batch that publishes the draft */
+    int64_t batch;              /* the same for a batch of release 0.4 */
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };

@@ -1,7 +1,6 @@
 /* config_int: declarations shared by the files of core/config. */
 #pragma once
 #include "base/number.h"
-#include "core/config/change/batch.h"
 #include "core/config/config.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
@@ -18,7 +17,7 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
 
 /* True if the environment whose record is `key` certainly has no child environments after the
  * transaction: it has none now, and the transaction writes no other environment's record. Returns
- * false without checking if `txn` is NULL or is a large batch. */
+ * false without checking if `txn` is NULL or is large. */
 bool environment_has_no_children_after_txn(const struct links *references, const struct kv_txn *txn,
                                            struct span key, struct arena *arena);
 /* Checks an environment record that the transaction writes against the limits on inheritance and on
@@ -44,11 +43,6 @@ struct kv_compare config_prefix_unchanged(const struct kv *kv, enum keys_prefix_
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
-
-/* Imports, rollbacks and undos put the fence key (guard/write_order.c) with this value type, while
- * other writes use KV_BYTES. The key's history therefore shows which revisions were imports,
- * rollbacks or undos. */
-#define FENCE_IMPORT_TYPE KV_STRING
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
  * then each prefix that ends with a slash, longest first, and finally the empty name.
@@ -101,6 +95,9 @@ struct guard_counts {
     struct guard_count *items; /* allocated in the arena */
     size_t n, cap;
 };
+
+void guard_counts_add(struct guard_counts *all, const struct guard_counts *more,
+                      struct arena *arena);
 
 /* ---- reference.c ---- */
 
@@ -173,6 +170,9 @@ struct typed_value {
     struct span value;
     uint8_t type;
 };
+/* Returns the index of the first operation that can have this key or a later one. A transaction of
+ * more than KV_OPS_MAX operations must be sorted by key. Of any other, the result is 0. */
+size_t config_txn_seek(const struct kv_txn *txn, struct span key);
 /* Looks up a key as if the transaction (which may be NULL) were applied. Sets *written_by_txn if
  * the transaction writes the key. Otherwise the read is recorded in the read set `seen`, unless
  * that is NULL. */
@@ -293,10 +293,14 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena);
  * allowed to end the rollout. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
-/* True if a rollback must write the key that had the version `was` and has `is`. */
-bool rollback_must_write(const struct change_set *c, const struct kv *kv,
-                         const struct kv_version *was, const struct kv_version *is,
-                         struct arena *arena);
+/* True if both versions have the same type and value, or if both are NULL. */
+bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b);
+/* True if the key has the value that the change gives it. */
+bool change_is_applied(const struct change *x, const struct kv *kv);
+/* Drops the planned items that need no write, as the kind of request defines that. */
+void change_set_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena);
+/* Returns the bytes that the change counts towards CHANGE_BYTES_MAX. */
+size_t change_size_bytes(const struct change_set *c, const struct change *x);
 /* Counts a key that is not written because it is already stored as requested. */
 void change_set_record_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
@@ -311,10 +315,6 @@ int64_t draft_find_scheduled_rival(const struct kv *kv, const struct draft *own,
  * change_set_check_versions. It keeps such a change if writing it would end a
  * running rollout of the key (see change_would_end_active_rollout). */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* Adds up to `n` of the sorted changes, from the index `from`, to c->digest. After the last change,
- * adds an error to the set if the digest differs from c->if_plan. */
-void change_set_digest(struct change_set *c, const struct kv *kv, size_t from, size_t n,
-                       struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_check_versions first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
@@ -365,14 +365,6 @@ struct change_set draft_stored_changes(const struct change_set *set, const struc
 enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
                               const struct draft *d, struct arena *arena) MUST_CHECK;
 
-/* ---- batch.c ---- */
-
-/* Calls the callback for each key that a completed batch step wrote. Returns false if the step's
- * record is malformed. */
-bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
-                                        void (*visit)(void *context, struct span key, bool deleted),
-                                        void *context);
-
 /* ---- change/parse.c ---- */
 
 /* Validates the flag definition `value`, and stores it in change->value. Returns an error message,
@@ -386,58 +378,23 @@ const char *flag_name_validation_error(struct span name);
 struct span flag_build_store_key(enum keys_prefix_id keys, struct span environment,
                                  struct span name, struct arena *arena);
 
-/* ---- import.c ---- */
+/* ---- check.c: validation in steps ---- */
 
-/* If the value that `change` imports equals the stored value, keeps the stored type and number
- * formatting, so that importing a file twice changes nothing. Then applies config_keep_type. */
-void import_keep_type(struct change_set *c, const struct kv *kv, struct change *change,
-                      struct arena *arena);
-
-/* ---- gather.c ---- */
-
-/* True if both versions have the same type and value, or if both are NULL. */
-bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b);
-
-/* ---- batch.c: finding the step that writes a key ---- */
-
-/* Opens an index of the changes in a batch's pending steps. It is valid until the store changes. */
-struct pending_writes *batch_build_index_of_pending_writes(const struct batch *b,
-                                                           const struct kv *kv,
-                                                           struct arena *arena);
-/* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
-bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
-                              struct typed_value *out);
-/* Returns the revision against which the batch was validated. */
-int64_t batch_base_revision(const struct batch *b);
-/* Returns the revision of the completed step that wrote the key, or 0. */
-int64_t batch_get_revision_that_wrote_key(struct pending_writes *index, struct span key);
-/* True if a completed step of the batch wrote the key, and the key has not changed since. */
-bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key);
-/* True if the key has the same value now as at `revision`, or is absent at both times. Returns
- * false if the history needed for this comparison has been compacted. */
-bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
-/* True if another writer may have changed the key since the batch was planned, except when one of
- * the batch's pending steps will overwrite the key anyway. */
-bool batch_key_changed_since_plan(struct pending_writes *index, struct span key);
-
-/* ---- check.c: incremental validation, a limited number of changes per step ---- */
-
-/* Validates a large transaction in steps, against schemas, guards and references. The transaction
- * must be sorted by key and contain only puts and deletes.
- *
- * If `reads` is given, the keys that configs refer to are added to it, so that concurrent writes to
- * them can be detected. If any schema or guard exists, the fence key detects such writes instead
- * (guard/write_order.c), and `reads` is not used. */
+/* Validates a large transaction a few operations at a time, in any order. The transaction must be
+ * sorted by key and have only puts and deletes. The arena gets the errors. */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,
-                                               const struct kv_txn *txn, struct read_set *reads,
-                                               struct arena *arena, struct config_errors *errors);
-/* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
- * single request. */
-enum err config_validator_check_next_changes(struct config_validator *r, const struct kv *kv,
-                                             size_t budget, bool *more) MUST_CHECK;
-void config_validator_close(struct config_validator *r);
+                                               const struct kv_txn *txn, struct arena *arena,
+                                               struct config_errors *errors);
+/* Validates the operations in [from, to), within the limits of a single request, and counts their
+ * deletions. Returns the first error of any call. *stop says that further calls are pointless. */
+enum err config_validator_check(struct config_validator *v, const struct kv *kv, size_t from,
+                                size_t to, struct guard_counts *deleted, bool *stop) MUST_CHECK;
+/* Checks the deletions of the whole transaction against the guards' limits. */
+enum err config_validator_check_deletions(struct config_validator *v, const struct kv *kv,
+                                          const struct guard_counts *deleted) MUST_CHECK;
+void config_validator_close(struct config_validator *v);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */

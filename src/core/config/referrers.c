@@ -113,9 +113,7 @@ static bool written_too(const struct dangling_refs_search *m, struct span key)
     struct typed_value any;
     bool fresh;
     (void)config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &fresh, &any);
-    /* A write may store a flag whose prerequisite it deletes. So may a batch, in separate steps. */
-    return fresh || (m->txn->pending && !span_starts(key, keys_prefix(KEYS_CONFIG)) &&
-                     batch_is_last_writer_of_key(m->txn->pending, key));
+    return fresh; /* A write may store a flag whose prerequisite it deletes. */
 }
 
 /* True if an inheriting environment overrides the referring config or flag, which makes its

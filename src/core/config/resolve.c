@@ -104,9 +104,7 @@ static struct span key_of(const struct kv_op *op)
     return op->type == KV_OP_DELETE ? op->del.key : op->put.key;
 }
 
-/* Returns the index at which to start searching for the key. More than KV_OPS_MAX operations means
- * a batch, which is sorted and can be binary searched. */
-static size_t search_start(const struct kv_txn *txn, struct span key)
+size_t config_txn_seek(const struct kv_txn *txn, struct span key)
 {
     size_t low = 0, high = txn->n_success;
     while (txn->n_success > KV_OPS_MAX && low < high) {
@@ -123,7 +121,7 @@ static size_t search_start(const struct kv_txn *txn, struct span key)
  * it. */
 static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struct typed_value *out)
 {
-    size_t from = txn ? search_start(txn, key) : 0, end = txn ? txn->n_success : 0;
+    size_t from = txn ? config_txn_seek(txn, key) : 0, end = txn ? txn->n_success : 0;
     if (end > KV_OPS_MAX)
         end = from < end ? from + 1 : end;
     for (size_t i = from; i < end; i++) {
@@ -138,7 +136,7 @@ static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struc
             return true;
         }
     }
-    return txn && txn->pending && batch_find_pending_write(txn->pending, key, there, out);
+    return false;
 }
 
 bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
@@ -147,8 +145,10 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
 {
     bool there;
     *fresh = in_txn(txn, key, &there, out);
-    if (*fresh)
+    if (*fresh) {
+        kv_note_read(kv, key, SPAN_NONE);
         return there;
+    }
     const struct kv_version *v;
     there = kv_get_from_retained_history(kv, key, revision, &v) == ERR_OK && v;
     if (there)
@@ -156,14 +156,6 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
     if (seen)
         read_set_add(seen, key, v ? v->mod_revision : 0);
     return there;
-}
-
-static bool may_read(struct resolve_context *r, struct span key)
-{
-    if (config_caller_may_read(r->world, key))
-        return true;
-    /* Like a transaction, a batch needs no read permission to refer to its own writes. */
-    return r->txn && r->txn->pending && batch_is_last_writer_of_key(r->txn->pending, key);
 }
 
 static const char *why_missing(struct span environment)
@@ -209,7 +201,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
         full = config_build_store_key(r->arena, environment, key);
         fresh = false;
     }
-    if (!fresh && !may_read(r, full))
+    if (!fresh && !config_caller_may_read(r->world, full))
         return fail_reference(r, ERR_PERMISSION_DENIED, "may not be read by this user", reference);
     if (!there)
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);

@@ -367,9 +367,8 @@ static bool check_reader(struct written_config *k, struct span reader)
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes)
 {
     struct written_config k = { .c = c, .deletes = deletes };
-    /* The steps of a batch and the last write of a rollout were checked at their start. */
-    if (c->resolving.txn->pending || c->consent->batch_step ||
-        (c->consent->rollout && c->consent->accepted))
+    /* The last write of a rollout was checked at its start. */
+    if (c->consent->rollout && c->consent->accepted)
         return;
     config_split_key(key, &k.environment, &k.name);
     if (!project_of(c->kv, k.name, c->scratch, &k.project)) {

@@ -67,6 +67,7 @@ static size_t list_versions(const struct kv *kv, struct span key, int64_t revisi
                             const struct kv_version **out, size_t max)
 {
     const struct kv_key *found = kv_index_get(&kv->index, key);
+    kv_note_read_at(kv, key, SPAN_NONE, revision);
     if (!found)
         return 0;
     int64_t newest = revision > 0 && revision < kv->revision ? revision : kv->revision;

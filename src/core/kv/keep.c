@@ -311,6 +311,7 @@ enum err kv_get_from_retained_history(const struct kv *kv, struct span key, int6
                                       const struct kv_version **out)
 {
     struct kv_range r = { .key = key, .revision = revision, .kept = true };
+    kv_note_read_at(kv, key, SPAN_NONE, revision);
     enum err e = kv_check_range_is_readable_at_revision(kv, &r);
     const struct kv_key *found = e == ERR_OK ? kv_index_get(&kv->index, key) : NULL;
     *out = found ? kv_visible(found, revision > 0 ? revision : kv_newest(kv)) : NULL;

@@ -94,8 +94,30 @@ struct kv_version *kv_visible(const struct kv_key *key, int64_t revision)
     return v && !v->tombstone ? v : NULL;
 }
 
+void kv_observe(struct kv *kv, kv_observer *observer, void *context)
+{
+    kv->observer = observer;
+    kv->observer_context = context;
+}
+
+void kv_note_read(const struct kv *kv, struct span key, struct span range_end)
+{
+    kv_note_read_at(kv, key, range_end, 0);
+}
+
+void kv_note_walk(const struct kv *kv, struct span first, const struct kv_key *last)
+{
+    if (!kv->observer)
+        return;
+    if (!last || span_compare(first, key_span(last)) < 0)
+        kv_note_read(kv, first, last ? key_span(last) : SPAN("\0"));
+    if (last)
+        kv_note_read(kv, key_span(last), SPAN_NONE);
+}
+
 const struct kv_version *kv_get(const struct kv *kv, struct span key, int64_t revision)
 {
+    kv_note_read_at(kv, key, SPAN_NONE, revision);
     if (revision > 0 && revision < kv->compact)
         return NULL;
     const struct kv_key *found = kv_index_get(&kv->index, key);

@@ -166,6 +166,15 @@ const struct kv_version *kv_get(const struct kv *kv, struct span key, int64_t re
 enum err kv_get_from_retained_history(const struct kv *kv, struct span key, int64_t revision,
                                       const struct kv_version **out) MUST_CHECK;
 
+/* ---- observing reads ----
+ *
+ * While an observer is set, it is told of every key and range that is read at the newest revision,
+ * whether or not it exists. range_end is as in struct kv_range. */
+typedef void kv_observer(void *context, struct span key, struct span range_end);
+void kv_observe(struct kv *kv, kv_observer *observer, void *context); /* NULL ends it */
+/* Tells the observer of a dependency that no read of the store shows. */
+void kv_note_read(const struct kv *kv, struct span key, struct span range_end);
+
 /* ---- writing: begin, then any number of puts and deletes, then end ---- */
 
 struct kv_put {
@@ -223,9 +232,6 @@ struct kv_txn {
     const struct kv_compare *compares;
     const struct kv_op *success, *failure;
     size_t n_compares, n_success, n_failure;
-    /* Writes that later transactions will make, or NULL. Config validation treats them as part of
-     * this transaction. They are never encoded or applied. */
-    struct pending_writes *pending;
 };
 
 struct kv_txn_result;

@@ -417,6 +417,8 @@ struct kv {
     uint32_t author;
     kv_stamper *stamper;
     void *stamper_context;
+    kv_observer *observer;
+    void *observer_context;
     VEC(struct kv_change) changes;
     struct kv_loading loading;
 };
@@ -495,3 +497,13 @@ bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept);
 /* number: as kv_default_version_offset. */
 struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number);
+
+/* A read at a past revision depends on nothing that can still change. */
+static inline void kv_note_read_at(const struct kv *kv, struct span key, struct span range_end,
+                                   int64_t revision)
+{
+    if (kv->observer && (revision <= 0 || revision >= kv->revision))
+        kv->observer(kv->observer_context, key, range_end);
+}
+/* Notes a read of the keys from `first` to `last`, both included. NULL is the end of the store. */
+void kv_note_walk(const struct kv *kv, struct span first, const struct kv_key *last);

@@ -248,6 +248,7 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
     if (e)
         return e;
     *out = (struct kv_range_result){ .keys_only = r->keys_only };
+    kv_note_read_at(kv, r->key, r->range_end, r->revision);
     if (r->range_end.len == 0) {
         one_key(kv, r, arena, out);
         return ERR_OK;
@@ -293,6 +294,7 @@ static enum err page(const struct kv *kv, struct span key, struct span range_end
                 list_add(&l, v);
         }
         out->over = !at || kv_bounds_past(&b, at);
+        kv_note_read_at(kv, key, out->over ? range_end : key_span(at), revision);
     }
     out->items = l.items;
     out->n = l.n;
@@ -332,6 +334,7 @@ struct span kv_prefix_end(struct span prefix, struct arena *arena)
 
 int64_t kv_count(const struct kv *kv, struct span key, struct span range_end)
 {
+    kv_note_read(kv, key, range_end);
     return (int64_t)(kv_keys_rank(&kv->keys, range_end) - kv_keys_rank(&kv->keys, key));
 }
 
@@ -339,5 +342,8 @@ bool kv_has_keys(const struct kv *kv, struct span key, struct span range_end)
 {
     struct kv_walk w = kv_keys_from(&kv->keys, key, true);
     const struct kv_key *first = kv_walk_key(&w);
-    return first && span_compare(key_span(first), range_end) < 0;
+    bool has = first && span_compare(key_span(first), range_end) < 0;
+    /* The answer holds for as long as that one key lives. */
+    kv_note_read(kv, has ? key_span(first) : key, has ? SPAN_NONE : range_end);
+    return has;
 }

@@ -20,7 +20,9 @@ void kv_scan(const struct kv *kv, struct span from, int64_t revision, kv_scan_vi
     for (struct kv_walk w = kv_keys_from(&kv->keys, from, !revision);
          (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w))
         if (!visit(context, key_span(key), revision ? kv_visible(key, revision) : kv_now(kv, key)))
-            return;
+            break;
+    if (!revision)
+        kv_note_walk(kv, from, key);
 }
 
 size_t kv_count_by_author(const struct kv *kv, struct span prefix, struct span author, size_t max)

@@ -165,6 +165,14 @@ static enum err apply_txn(struct apply *a)
     return err;
 }
 
+static enum err apply_change(struct apply *a)
+{
+    if (basis_holds(a->machine->kv, a->request->basis, a->arena))
+        return apply_txn(a);
+    a->reply->txn = (struct kv_txn_result){ .succeeded = false };
+    return ERR_OK;
+}
+
 static enum err apply_compact(struct apply *a)
 {
     return kv_compact(a->machine->kv, a->request->compact.revision);
@@ -746,7 +754,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = check_conditions(m, &c.request, arena);
     *changes = NULL;
     *n_changes = 0;
-    bool may_be_long = !a.group && !c.request.goal && !must_put_fence(&c.request);
+    bool may_be_long = !a.group && !c.request.goal && !c.request.basis && !must_put_fence(&c.request);
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;

@@ -292,6 +292,18 @@ static void encode_txn_auth(struct buf *out, const struct request *r)
     encode_auth_update(out, r);
 }
 
+static void encode_change(struct buf *out, const struct request *r)
+{
+    encode_txn(out, r);
+    encode_number(out, r->basis->revision);
+    encode_bytes(out, r->basis->hashes);
+    buf_varint(out, r->basis->n_ranges);
+    for (size_t i = 0; i < r->basis->n_ranges; i++) {
+        encode_bytes(out, r->basis->ranges[i].key);
+        encode_bytes(out, r->basis->ranges[i].range_end);
+    }
+}
+
 static void encode_authenticate(struct buf *out, const struct request *r)
 {
     CHECK(r->auth.token_hash.len == AUTH_TOKEN_HASH_BYTES);
@@ -331,6 +343,7 @@ struct reader {
     struct span rest;
     struct arena *arena;
     bool bad;
+    bool is_change; /* The outermost transaction may have CHANGE_OPS_MAX operations. */
 };
 
 static uint8_t take_byte(struct reader *r, uint8_t max)
@@ -452,7 +465,7 @@ static void decode_op(struct reader *r, int depth, struct kv_op *out)
 
 static const struct kv_op *decode_ops(struct reader *r, int depth, size_t *n)
 {
-    *n = take_count(r, KV_OPS_MAX);
+    *n = take_count(r, r->is_change && depth == 1 ? CHANGE_OPS_MAX : KV_OPS_MAX);
     struct kv_op *ops = ARENA_ARRAY(r->arena, struct kv_op, *n);
     for (size_t i = 0; i < *n && !r->bad; i++)
         decode_op(r, depth, &ops[i]);
@@ -663,6 +676,24 @@ static void decode_txn_auth(struct reader *r, struct request *out)
     decode_auth_update(r, out);
 }
 
+static void decode_change(struct reader *r, struct request *out)
+{
+    struct request_basis *basis = ARENA_NEW(r->arena, struct request_basis);
+    out->type = REQUEST_TXN;
+    out->basis = basis;
+    r->is_change = true;
+    decode_txn(r, out);
+    basis->revision = (int64_t)take_varint(r, INT64_MAX - 1);
+    basis->hashes = take_bytes(r);
+    basis->n_ranges = take_count(r, r->rest.len / 2);
+    struct basis_range *ranges = ARENA_ARRAY(r->arena, struct basis_range, basis->n_ranges);
+    for (size_t i = 0; i < basis->n_ranges; i++) {
+        ranges[i].key = take_bytes(r);
+        ranges[i].range_end = take_bytes(r);
+    }
+    basis->ranges = ranges;
+}
+
 static void decode_authenticate(struct reader *r, struct request *out)
 {
     out->auth.user = take_bytes(r);
@@ -731,6 +762,8 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
     enum request_type type = keeps ? REQUEST_COMPACT_KEEP : r->type;
     if (type == REQUEST_TXN && r->goal)
         type = REQUEST_TXN_AUTH;
+    if (type == REQUEST_TXN && r->basis)
+        type = REQUEST_CHANGE;
     while (number < CODECS && codecs[number].type != type)
         number++;
     CHECK(number < CODECS);
@@ -798,7 +831,7 @@ static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven,
 
 bool machine_command_of_auth(struct span command)
 {
-    struct reader r = { command, NULL, false };
+    struct reader r = { .rest = command };
     uint8_t number;
     uint64_t proven;
     struct span id;
@@ -818,7 +851,7 @@ enum err machine_command_read(struct span command, struct arena *arena, struct r
 
 struct span machine_peek_put_key(struct span command)
 {
-    struct reader r = { command, NULL, false };
+    struct reader r = { .rest = command };
     struct request put;
     struct span id;
     uint8_t number;
@@ -835,7 +868,7 @@ struct span machine_peek_put_key(struct span command)
 enum err command_decode(struct span bytes, struct arena *arena, struct command *out)
 {
     *out = (struct command){ 0 };
-    struct reader r = { bytes, arena, false };
+    struct reader r = { .rest = bytes, .arena = arena };
     uint8_t number;
     uint64_t proven;
     struct span id;

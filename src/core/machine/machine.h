@@ -127,6 +127,7 @@ enum request_type {
     REQUEST_COMPACT,
     REQUEST_COMPACT_KEEP, /* a COMPACT with `keep`, in the log; a request is always a COMPACT */
     REQUEST_TXN_AUTH,     /* a TXN with `goal`, in the log; a request is always a TXN */
+    REQUEST_CHANGE,       /* a TXN with `basis`, in the log; a request is always a TXN */
     REQUEST_LEASE_GRANT,
     REQUEST_LEASE_REVOKE,
     REQUEST_LEASE_NOTE, /* the leader's own, as EXPIRE: no door makes them */
@@ -226,6 +227,30 @@ struct request_fence {
     bool puts; /* also put the fence key, if the write changes a config, flag or environment */
 };
 
+enum {
+    /* The most objects in one change. Each can have a second key, for its reason. */
+    CHANGES_MAX = 25000,
+    CHANGE_TAIL_OPS_MAX = 8, /* that follow the objects, such as the state of a draft */
+    CHANGE_OPS_MAX = 2 * CHANGES_MAX + CHANGE_TAIL_OPS_MAX,
+};
+
+struct basis_range {
+    struct span key, range_end;
+};
+
+/* What the server has read to plan and validate a transaction. If a later revision has put or
+ * deleted any of it, the transaction fails as if a compare had. Such a transaction has only puts
+ * and deletes, up to CHANGE_OPS_MAX of them, and needs FEATURE_0_5. */
+struct request_basis {
+    int64_t revision;
+    /* The basis_hash of each single key, as buf_u32 writes it. A collision only costs a retry. */
+    struct span hashes;
+    const struct basis_range *ranges; /* sorted and disjoint; an end of "\0" is open */
+    size_t n_ranges;
+};
+uint32_t basis_hash(struct span key);
+bool basis_holds(const struct kv *kv, const struct request_basis *basis, struct arena *arena);
+
 /* Spans point into the request's memory (message or arena). */
 struct request {
     enum request_type type;
@@ -244,6 +269,7 @@ struct request {
      * which is applied together with its success branch. Otherwise NULL. */
     const struct auth_goal *goal;
     const struct request_fence *fence; /* PUT, DELETE and TXN; usually NULL */
+    const struct request_basis *basis; /* TXN without goal or fence; usually NULL */
     union {
         struct kv_range range;
         struct kv_put put;

@@ -29,12 +29,14 @@ bool machine_publishes(const struct request *r)
     const struct kv_txn *t = &r->txn;
     if (r->type != REQUEST_TXN || t->n_failure) /* that would not be guarded */
         return false;
+    /* This runs for each operation, so of a large transaction it searches only the tail. */
+    size_t tail = t->n_success > KV_OPS_MAX ? t->n_success - CHANGE_TAIL_OPS_MAX : 0;
     for (size_t i = 0; i < t->n_compares; i++) {
         const struct kv_compare *c = &t->compares[i];
         if (c->target != KV_IF_MOD || c->result != KV_IF_EQUAL || c->number <= 0 ||
             c->range_end.len)
             continue;
-        for (size_t j = 0; j < t->n_success; j++)
+        for (size_t j = tail; j < t->n_success; j++)
             if (t->success[j].type == KV_OP_PUT &&
                 keys_is_draft_state_key(c->key, t->success[j].put.key))
                 return true;

@@ -82,6 +82,18 @@ const char *request_name(enum request_type type)
     return names[type];
 }
 
+/* The server builds such a transaction from sorted keys, so it is not searched for duplicates. */
+static enum err check_change(const struct kv_txn *t)
+{
+    bool fits = t->n_compares <= KV_OPS_MAX && t->n_success <= CHANGE_OPS_MAX && !t->n_failure;
+    enum err e = fits ? ERR_OK : ERR_TOO_MANY_OPS;
+    for (const struct kv_op *op = t->success; op < t->success + t->n_success && !e; op++)
+        e = op->type == KV_OP_PUT      ? kv_check_put(&op->put)
+            : op->type == KV_OP_DELETE ? kv_check_delete(&op->del)
+                                       : ERR_BAD_REQUEST;
+    return e;
+}
+
 enum err request_check(const struct request *r, struct arena *arena)
 {
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
@@ -92,7 +104,7 @@ enum err request_check(const struct request *r, struct arena *arena)
     if (r->type == REQUEST_DELETE)
         return kv_check_delete(&r->del);
     if (r->type == REQUEST_TXN)
-        return kv_check_txn(&r->txn, arena);
+        return r->basis ? check_change(&r->txn) : kv_check_txn(&r->txn, arena);
     if (r->type == REQUEST_LIMIT_SET)
         return limit_check(&r->limit);
     if (r->type == REQUEST_LEASE_GRANT && r->lease.ttl_s > LEASE_TTL_MAX_S)

@@ -377,6 +377,9 @@ uint8_t call_count_conflicts(const struct call *call)
 {
     for (const struct work *w = call->work; w; w = w->below) {
         const struct call_request *request = (const struct call_request *)w;
+        if (w->ops == &busy_ops && request->is_contended &&
+            request->conflicts < WRITE_TURN_CONFLICTS)
+            return WRITE_TURN_CONFLICTS;
         if (w->ops == &busy_ops && request->retrying)
             return (uint8_t)request->conflicts;
         if (w->ops->delegated)
@@ -509,29 +512,6 @@ enum err call_check_local_write(struct call_request *request, struct request *r)
     if (e == ERR_OK)
         e = call_authorize_kv_request(request->call, r);
     return e == ERR_OK && request->is_heartbeat ? call_apply_rate_limits(request) : e;
-}
-
-enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn,
-                                          uint8_t conflicts)
-{
-    struct call *call = request->call;
-    CHECK(call->work != &request->work);
-    audit_begin_attempt(call);
-    enum err e = authenticate(request);
-    if (e != ERR_OK)
-        return e;
-    struct request r = {
-        .type = REQUEST_TXN, .author = request->user, .auth_revision = REQUEST_BY_NODE, .txn = *txn
-    };
-    if (replica_is_over_quota(call->node, &r)) {
-        raise_quota_alarm(call);
-        return ERR_NOSPACE;
-    }
-    e = replica_dry_run(call->node, &r);
-    if (e != ERR_OK)
-        return e;
-    return conflicts ? replica_propose_planned(call->node, &r, &call->waiter, conflicts)
-                     : replica_propose(call->node, &r, &call->waiter, 0);
 }
 
 static bool is_conflict(struct call_request *request, const struct reply *reply)

@@ -195,6 +195,8 @@ struct call_request {
     /* True if the write does not conflict with others of its kind. They can all succeed in one
      * round, so a retry queue would only slow them down. */
     bool skips_queue;
+    /* If set, the write asks for a write turn at once, and not only after repeated conflicts. */
+    bool is_contended;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
     struct call *call;
@@ -254,15 +256,6 @@ void call_commit(struct call_request *request, const struct request *r);
 /* Makes the checks of call_commit for a write that the caller will store on this member alone:
  * validity, the caller's permissions, and rate limits. */
 enum err call_check_local_write(struct call_request *request, struct request *r) MUST_CHECK;
-/* Proposes one transaction of a request that writes many. The transaction has the server's own
- * permissions, so the request must already be authorized. Unlike with call_commit, several
- * transactions may be in flight at once.
- *
- * The handler must have pushed its own work item (work.h), which receives the replies. If this
- * function fails, the handler must answer the call. `conflicts` says how often this transaction has
- * failed before. */
-enum err call_propose_txn_without_waiting(struct call_request *request, const struct kv_txn *txn,
-                                          uint8_t conflicts) MUST_CHECK;
 
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the
@@ -290,8 +283,7 @@ void call_resume(struct call_request *request);
 enum err call_charge_write_to_rate_limits(struct call_request *request,
                                           const struct request *counted,
                                           const struct request *r) MUST_CHECK;
-/* Like call_charge_write_to_rate_limits, but takes a list of keys, for a write that spans many
- * transactions. The keys must already be authorized. */
+/* Like call_charge_write_to_rate_limits, but takes a list of keys, which must already be authorized. */
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Updates request->user after a protocol has authenticated the caller by itself and called

@@ -1,4 +1,4 @@
-/* config: the caches and indexes that a node needs to serve configs and flags, and batches.
+/* config: the caches and indexes that a node needs to serve configs and flags.
  *
  * Compiled flags, schemas and the index of references are notified of each change before any other
  * subsystem, so that no response is older than the state. */
@@ -7,11 +7,10 @@
 #include "base/err.h"
 #include "core/machine/machine.h"
 
-struct loop_timer;
 struct node;
 struct subsystem;
 
-extern const struct subsystem config_subsystem, batches_subsystem;
+extern const struct subsystem config_subsystem;
 
 struct flagsets *config_get_flag_cache(const struct node *n);
 struct usage_table *config_get_flag_usage(const struct node *n); /* this member's own counts */
@@ -41,13 +40,3 @@ enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */
 struct config_callbacks config_callbacks_as_author(struct change_author *author);
-
-/* ---- throttling of imports and rollbacks ---- */
-
-/* True if a bulk write should pause, because other clients may be active on any member. */
-bool throttle_should_pause_bulk_write(struct node *n);
-/* Keeps the current request from counting as load from other clients. */
-void throttle_exclude_request(struct node *n);
-/* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
- * and the next step must wait until the timer fires. */
-void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);

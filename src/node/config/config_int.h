@@ -13,23 +13,9 @@
 #include "node/replica/replica.h"
 #include "node/call/call.h"
 
-struct batches;
-
-struct pace {
-    /* Request counts that show whether other clients are active during a bulk write, such as an
-     * import. `own` counts the requests made by bulk writes. `others` counts all remaining
-     * requests, as of the last check. */
-    uint64_t own, others;
-    /* Bulk writes, such as large imports, slow down while other clients send requests. Those
-     * clients count as active until this time. */
-    int64_t busy_ms;
-};
-
 struct config {
     struct config_list_tags list_tags;
     uint64_t changes; /* number of store changes so far that can affect a list of configs */
-    struct batches *batches;
-    struct pace pace;
     struct alloc flag_alloc;
     struct flagsets *flags;
     struct usage_table *usage;

@@ -28,6 +28,8 @@ bool replica_has_applied_known_commit(const struct node *n)
 static enum err check_cluster_version(const struct node *n, const struct request *r)
 {
     bool allowed = r->type == REQUEST_LEVEL || machine_supports(&n->machine, FEATURE_0_4);
+    if (allowed && r->basis && !machine_supports(&n->machine, FEATURE_0_5))
+        return ERR_LEVEL;
     return allowed ? ERR_OK : ERR_NO_LEADER;
 }
 
@@ -139,6 +141,8 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
     r = &classified;
     struct waiter *t = p.waiter;
     p.own = is_leader_only(r);
+    /* A switch-off or a revocation does not wait for another write's turn. */
+    p.planned &= r->reserve.class != RESERVE_EMERGENCY || p.conflicts >= WRITE_TURN_CONFLICTS;
     p.since_ms = loop_now_ms(n->loop);
     if (t && t->dry_run && r->type != REQUEST_AUTHENTICATE)
         return ERR_NOT_BUILT;

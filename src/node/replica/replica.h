@@ -41,6 +41,8 @@ enum {
  * those cases, pass the id of the lease. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
+/* A write counts as contended once its compares have failed this many times. */
+enum { WRITE_TURN_CONFLICTS = 3 };
 /* Like replica_propose, for a transaction that was built from this member's state, with compares
  * that fail if the state has changed. The leader may delay it briefly, so later proposals can
  * overtake it.

@@ -24,9 +24,6 @@
 #include "node/replica/forward.h"
 
 enum {
-    /* A write counts as contended once its compares have failed this many times. The leader then
-     * delays competing writes, so that this write can commit. */
-    WRITE_TURN_CONFLICTS = 3,
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
     /* A follower whose write turn timed out must wait this long for its next turn, so that it

@@ -19,7 +19,7 @@ void directories_handle_rest(struct call *call);
  * changes before the commit, retries a limited number of times. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 
-extern const struct subsystem large_subsystem; /* changes that need more than one transaction */
+extern const struct subsystem large_subsystem; /* plans large changes in steps */
 void batches_handle_rest(struct call *call);
 
 /* Evaluation counts of flags. */

@@ -32,26 +32,11 @@ void account_commit(struct call_request *request, const struct access_request *w
  * the whole change, and answers the call. */
 bool users_change_disabled(struct call *call);
 
-/* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
-enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
-
-/* The state of an import, rollback or undo that survives when the request has to compute its
- * changes again. */
-struct large_plan {
-    /* Copies of the request's original change set and import. Planning overwrites the originals, so
-     * a retry restores them from here. */
-    struct change_set set;
-    struct import import;
-    int64_t revision; /* The plan is known to be valid up to this revision. */
-    /* How many times concurrent writes have invalidated this request's planned changes. */
-    unsigned outdated;
-};
-/* Returns the request's struct large_plan, which is allocated on first use. */
-struct large_plan *transaction_large_plan(struct call_request *request);
-/* Returns true if concurrent writes have invalidated the computed changes of a large import,
- * rollback or undo. The request has then been restarted or refused. */
-bool batch_replan_if_outdated(struct call_request *request);
-
-enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
-/* Handles an import, rollback or undo whose changes may not fit in one transaction. */
-void batch_handle_oversized_rest_write(struct call *call);
+/* large.c: runs the planner of a request's change set between other requests. */
+struct large;
+/* Starts to plan call->rest->change, and then resumes the request, or refuses it. *x is NULL, or is
+ * from an earlier change set of the same request. */
+void large_begin(struct large **x, struct call_request *request);
+/* Returns true if the plan is up to date. Otherwise the work goes on as after large_begin. */
+bool large_catch_up(struct large *x);
+void large_close(struct large *x);

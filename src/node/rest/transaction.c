@@ -3,22 +3,16 @@
 #include "api/rest/admin/region.h"
 #include "api/rest/change/transaction.h"
 #include "api/rest/service/service.h"
+#include "base/format.h"
+#include "core/config/change/planner.h"
 #include "node/rest/rest_int.h"
 
 struct transaction {
     struct call_request request;
     struct request read;      /* The initial read, whose rate limits have been applied. */
-    struct large_plan *large; /* NULL unless large.c has handled the request */
+    struct large *large; /* NULL unless the changes are planned in steps */
     struct draft_listing listing;
 };
-
-struct large_plan *transaction_large_plan(struct call_request *request)
-{
-    struct transaction *t = request->context;
-    if (!t->large)
-        t->large = ARENA_NEW(&request->call->arena, struct large_plan);
-    return t->large;
-}
 
 /* Charges an authorized write to the limits of its keys. A change of an instance also counts
  * against the limit of its service, although it may write only another key, as maintenance does. */
@@ -57,37 +51,70 @@ static enum err authorize_write(struct call_request *request, struct request *r)
     return e == ERR_OK ? rate_limit(request, r) : e;
 }
 
-enum err transaction_rate_limit_batch(struct call_request *request)
+/* An error after the first part must say that something was written. */
+static void refuse_later_part(struct call_request *request, const char *why)
 {
-    struct node *n = request->call->node;
-    const struct transaction *t = request->context;
-    const struct change_set *c = request->call->rest->change;
-    if (request->conflicts || !limit_rates(n->machine.limit))
-        return ERR_OK;
-    struct span *keys = ARENA_ARRAY(&n->turn, struct span, c->n + 1);
-    for (size_t i = 0; i < c->n; i++)
-        keys[i] = c->items[i].key;
-    return call_rate_limit_keys(request->call, &t->read, keys, c->n);
+    struct call *call = request->call;
+    call_refuse_http(call, ERR_BATCH_STOPPED,
+                     arena_format(&call->arena,
+                                  "%zu changes are written, and the rest are not: %s; repeat the "
+                                  "request to finish it",
+                                  call->rest->change->earlier.changed, why));
 }
 
-/* Validates and proposes the planned transaction. An import, rollback or undo also compares and
- * puts the fence key, which orders it among the others (core/config/guard/write_order.c). */
+static void answer(struct call_request *request, const struct http_answer *a)
+{
+    struct call *call = request->call;
+    struct jdoc_fault fault;
+    struct jdoc *problem;
+    if (a->status >= 400 && call->rest->change->earlier.changed &&
+        jdoc_read(a->body, &call->arena, &problem, &fault) == ERR_OK)
+        refuse_later_part(request, arena_text(&call->arena, jdoc_get_text(problem, "detail")));
+    else
+        call_answer_http(call, a);
+}
+
+static void refused_after_part(struct call_request *request, enum err e)
+{
+    refuse_later_part(request, err_native_text(e));
+}
+
+/* A large change that others keep touching would lose several rounds before it gets a write turn,
+ * and each would put it into the log. So it takes the turn with a write that always fails. */
+static bool takes_turn_first(struct call_request *request)
+{
+    struct kv_compare never = mod_revision_equals(keys_prefix(KEYS_FENCE), -1);
+    const struct change_set *c = request->call->rest->change;
+    struct request r = { .type = REQUEST_TXN, .txn = { .compares = &never, .n_compares = 1 } };
+    if (!c->is_validated || request->is_contended ||
+        !(request->conflicts || change_planner_rounds(c->planner)))
+        return false;
+    request->is_contended = true;
+    request->call->node->metrics.large_replans++;
+    config_txn_add_fence(&r.txn, &request->call->arena);
+    call_commit(request, &r);
+    return true;
+}
+
+/* Validates and proposes the planned transaction. One that may be large also compares and puts the
+ * fence key (core/config/guard/write_order.c). */
 static void validate_and_commit(struct call_request *request)
 {
     struct call *call = request->call;
     struct request *r = &call->rest->request;
     const struct change_set *c = call->rest->change;
-    bool fenced = c->gathers || c->given;
+    bool fenced = c->gathers || c->planner;
+    struct http_answer refusal;
     if (fenced)
         config_txn_require_fence_key_unchanged(call->node->machine.kv, &r->txn, &call->arena);
-    if (!call_validate_write(call))
+    if (!rest_check(call->rest, call->node->machine.kv, &call->arena, &refusal)) {
+        answer(request, &refusal);
         return;
-    if (fenced) {
-        /* Replace the put that validation may have added, which does not mark an import. */
-        r->txn.n_success -= machine_puts_fence(r);
-        config_txn_add_fence(&r->txn, &call->arena);
     }
-    call_commit(request, r);
+    if (fenced && !machine_puts_fence(r))
+        config_txn_add_fence(&r->txn, &call->arena);
+    if (!takes_turn_first(request))
+        call_commit(request, r);
 }
 
 static void plan(struct call_request *request)
@@ -95,32 +122,29 @@ static void plan(struct call_request *request)
     struct call *call = request->call;
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
+    struct transaction *t = request->context;
     struct http_answer a;
     bool writes = false;
-    n->metrics.changes_repeated += request->conflicts > 0;
-    if (rest->change->given && batch_replan_if_outdated(request))
+    if (rest->change->planner && !large_catch_up(t->large))
         return;
+    n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
-    /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
-    bool waits = rest->change->gathers &&
-                 batch_find_overlapping(rest->change, n->machine.kv, INT64_MAX, &n->turn);
-    if (!waits)
-        rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
+    rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (rest->rollout) {
         call_detach_request_without_response(request);
         n->subsystems.hooks->rest[ROUTE_ROLLOUTS]->start(call);
         return;
     }
-    if (waits || rest->change->large) {
-        batch_handle_oversized_rest_write(call);
+    if (rest->change->large) {
+        large_begin(&t->large, request);
         return;
     }
     if (!writes) {
         if (a.status < 400 && rest_request_modifies_state(rest, &call->http) && !rest->dry_run &&
             !rest->change->dry_run)
             call_audit_no_op_write(request);
-        call_answer_http(call, &a);
+        answer(request, &a);
         return;
     }
     struct request r = rest->request;
@@ -148,10 +172,36 @@ static void list_drafts(struct call_request *request)
         call_yield(request);
 }
 
+static void gone(struct call_request *request)
+{
+    const struct transaction *t = request->context;
+    if (t->large)
+        large_close(t->large);
+}
+
+static void committed(struct call_request *request, const struct reply *reply);
+
+static void plan_next_part(struct call_request *request)
+{
+    static const struct call_ops ops = {
+        .run = plan, .committed = committed, .refused = refused_after_part, .gone = gone
+    };
+    request->call->node->metrics.change_parts++;
+    change_planner_part_written(request->call->rest->change->planner);
+    request->ops = &ops;
+    request->conflicts = 0;
+    request->is_contended = false;
+    call_resume(request);
+}
+
 static void committed(struct call_request *request, const struct reply *reply)
 {
     struct call *call = request->call;
     struct http_answer a;
+    if (call->rest->change->n_left) {
+        plan_next_part(request);
+        return;
+    }
     call->node->metrics.changes_written++;
     rest_respond_change_applied(call->rest, call->node->machine.kv, reply, &call->arena, &a);
     call_answer_http(call, &a);
@@ -162,7 +212,7 @@ static void committed(struct call_request *request, const struct reply *reply)
  * authorizes it against the state that it reads, and clients see its errors first. */
 void transaction_on_rest_reply(struct call *call, const struct reply *reply)
 {
-    static const struct call_ops ops = { .run = plan, .committed = committed };
+    static const struct call_ops ops = { .run = plan, .committed = committed, .gone = gone };
     static const struct call_ops list_ops = { .run = list_drafts };
     CHECK(call->rest->change);
     if (reply->err != ERR_OK) {

@@ -101,7 +101,6 @@ static const struct subsystem *const subsystems[] = {
     &migration_subsystem,
     &schedule_subsystem,
     &audit_subsystem,
-    &batches_subsystem,
     &large_subsystem,
     &timeline_subsystem,
     &figures_subsystem,

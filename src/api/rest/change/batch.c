@@ -72,20 +72,6 @@ static void write_batch_fields(struct jsonw *w, const struct batch *b, const str
         jsonw_put_number(w, "revision", b->head->mod_revision);
 }
 
-void rest_respond_batch_started(const struct batch *b, const struct change_set *c,
-                                const struct kv *kv, struct arena *arena, struct http_answer *out)
-{
-    struct jsonw *w = http_begin_json_response(arena);
-    write_batch_fields(w, b, kv, arena);
-    /* Warn if a running rollout is changing some of the batch's keys. If the request has now=true,
-     * a later step of the batch may end that rollout, so omit the warning. */
-    if (!c->consent->now)
-        change_write_warning(w, c, arena);
-    else
-        change_write_notes(w, c, change_set_warning(c, arena));
-    http_finish_json_response(w, 202, arena, out);
-}
-
 void rest_respond_with_batch_or_batch_list(const struct batch *items, size_t n, bool as_list,
                                            int64_t next_page_cursor, const struct kv *kv,
                                            struct arena *arena, struct http_answer *out)

@@ -43,15 +43,13 @@ static void sides_write(struct jsonw *w, const struct change_set *c, const struc
 
 void change_write_counts(struct jsonw *w, const struct change_set *c)
 {
-    int64_t added = 0, removed = 0;
-    for (size_t i = 0; i < c->n; i++) {
-        removed += c->items[i].deletes;
-        added += !c->items[i].deletes && !c->items[i].there;
-    }
-    jsonw_put_number(w, "changed", (int64_t)c->n);
-    jsonw_put_number(w, "unchanged", (int64_t)c->unchanged);
-    jsonw_put_number(w, "added", added);
-    jsonw_put_number(w, "removed", removed);
+    struct change_counts all = change_set_count(c, c->n);
+    /* The last part finds the keys of the earlier ones unchanged, if its plan still lists them. */
+    size_t written = c->earlier.changed - c->earlier.removed;
+    jsonw_put_number(w, "changed", (int64_t)all.changed);
+    jsonw_put_number(w, "unchanged", c->unchanged > written ? (int64_t)(c->unchanged - written) : 0);
+    jsonw_put_number(w, "added", (int64_t)all.added);
+    jsonw_put_number(w, "removed", (int64_t)all.removed);
 }
 
 static void counts_write(struct jsonw *w, const struct change_set *c, int64_t revision,
@@ -64,7 +62,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
         jsonw_put_number(w, "left", 0);
     if (c->dry_run && c->digest)
         jsonw_put_text(w, "plan", change_set_digest_text(c, arena));
-    jsonw_put_number_if_set(w, "batch", c->batch);
+    jsonw_put_bool_if_set(w, "parts", c->earlier.changed || c->n_left);
     jsonw_put_text_if_set(w, "change_log", c->log);
 }
 
@@ -164,7 +162,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    if (told(c) < c->n)
+    if (told(c) < c->n || c->earlier.changed)
         jsonw_put_bool(w, "truncated", true);
     service_write_changes_json(w, c, arena);
     if (call->override_region.len)
@@ -200,15 +198,6 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 
 /* ---- for the node ---- */
 
-/* Whether to look at all that a rollback may change would take others' time. */
-static bool wide(const struct change_set *c, const struct kv *kv, struct arena *arena)
-{
-    int64_t keys = 0;
-    for (size_t i = 0; i < c->n_scopes; i++)
-        keys += kv_count(kv, c->scopes[i], kv_prefix_end(c->scopes[i], arena));
-    return keys > BATCH_INLINE_KEYS;
-}
-
 /* Goes on with the draft or rollout that lists the planned changes. */
 static void convert(struct rest_call *call, const struct kv *kv, struct arena *arena,
                     struct http_answer *out, bool *writes)
@@ -233,8 +222,7 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
 {
     struct change_set *c = call->change;
     struct change_outcome o;
-    c->large = c->large || (c->gathers && wide(c, kv, arena));
-    if (c->large)
+    if (c->large && !c->planner)
         return;
     change_set_plan_and_build_txn(c, kv, arena, &o);
     c->large = o.kind == OUTCOME_LARGE;
@@ -265,6 +253,7 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
     }
     call->request.type = REQUEST_TXN;
     call->request.txn = c->txn;
+    call->request.basis = c->basis;
 }
 
 void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -276,7 +265,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->world = call->world;
     c->consent = &call->consent;
     c->now_ms = call->now_ms;
-    if (!c->given && !c->is_planned) /* Otherwise the warnings come from an earlier plan. */
+    if (!c->is_planned) /* Otherwise the warnings come from an earlier plan. */
         change_set_clear_warnings(c);
     if (c->draft && c->draft->verb == DRAFT_GET) {
         draft_told(call, kv, arena, out);

@@ -43,7 +43,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 
 /* ---- way.c ---- */
 
-/* These recognize and read the query parameters "as", "title" and "if_plan". */
+/* These recognize and read the query parameters "as", "title", "if_plan" and "parts". */
 bool change_is_way_parameter(struct span name);
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
                          const char **detail) MUST_CHECK;

@@ -153,7 +153,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail =
         "unknown query parameter; known are environment, dry_run, confirm and force; for a "
-        "change also as, title and if_plan, and for a draft revision";
+        "change also as, title, if_plan and parts, and for a draft revision";
     return ERR_BAD_REQUEST;
 }
 
@@ -195,15 +195,21 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
     *detail = "the body must be {\"changes\": [...], \"change_log\": \"why\"}, or the array alone";
     if (!jdoc_is(c->list, JDOC_ARRAY))
         return ERR_BAD_REQUEST;
-    *detail = "one transaction takes 120 changes, or 60 with a change_log";
-    if (c->list->n > CHANGES_MAX)
-        return ERR_CHANGES;
+    if (c->list->n > CHANGES_MAX && !c->in_parts)
+        return http_refuse(detail, ERR_CHANGES, CHANGES_LIMIT_MESSAGE ": split it");
     e = flag_parse_kill_switch(call, arena, detail);
     if (e != ERR_OK)
         return e;
     c->plan = change_set_plan_from_request_items;
     service_parse_change_set(c, arena);
-    change_set_parse_items(c, arena);
+    bool is_large = c->list->n > change_set_txn_changes_max(c);
+    if (c->list->n > TXN_CHANGES_MAX && (c->services || call->flag_switch))
+        return http_refuse(detail, ERR_CHANGES,
+                           "a transaction that switches or updates flags, or changes services, can "
+                           "have 120 changes, or 60 with a change_log: split it");
+    c->gathers = c->large = is_large && !c->services && !call->flag_switch;
+    if (!c->large) /* A planner authorizes its own reads. */
+        change_set_parse_items(c, arena);
     change_read_first(call, arena);
     return ERR_OK;
 }

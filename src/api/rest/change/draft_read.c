@@ -1,7 +1,6 @@
 /* What is asked of drafts. */
 #include "api/rest/change/change.h"
 #include "base/time.h"
-#include "core/config/change/batch.h"
 #include "core/config/change/directory.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */

@@ -92,7 +92,7 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
         d->state == DRAFT_PUBLISHED ? NULL : draft_find_conflicts(c, d, kv, arena).why;
     jsonw_put_array(w, "conflicts");
     for (size_t i = 0; why && i < c->n; i++) {
-        if (!why[i] || (d->batch && change_is_applied(&c->items[i], kv)))
+        if (!why[i])
             continue;
         jsonw_object(w);
         change_encode_key_json_fields(w, c->items[i].key);

@@ -23,8 +23,8 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
     const struct change *last = NULL;
     const char *error = NULL;
     struct arena scratch;
-    /* An undo and a rollback of everything take the environments from the history. */
-    if (c->undoes || call->consent.restores_all || c->only_lists)
+    /* A rollback of everything takes the environments from the history. */
+    if (call->consent.restores_all || c->only_lists)
         return NULL;
     arena_open(&scratch, arena->alloc);
     for (const struct change *x = c->items; x < c->items + c->n && !error; x++) {
@@ -82,7 +82,9 @@ static const char *check_scope(const struct rest_call *call, const struct kv *kv
         x.key = c->keys[i];
         error = project_environment_error(call->world, kv, &x, call->names_environment, arena);
     }
-    x.key = c->import ? import_get_target_key_prefix(c, arena) : c->scopes[0];
+    x.key = c->import     ? import_get_target_key_prefix(c, arena)
+            : c->n_scopes ? c->scopes[0]
+                          : SPAN_NONE;
     return error ? error
                  : project_environment_error(call->world, kv, &x, call->names_environment, arena);
 }

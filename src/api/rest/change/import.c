@@ -67,7 +67,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "if_plan partial nested numbers_as_text references_as_text select replace retype keep "
+        "if_plan parts partial nested numbers_as_text references_as_text select replace retype keep "
         "new_environment confirm force wait";
     return ERR_BAD_REQUEST;
 }
@@ -168,6 +168,7 @@ static enum err read_document(const struct rest_call *call, struct span body, co
     if (m->flags && (*detail = flagset_read_export(&root, arena)) != NULL)
         return ERR_BAD_REQUEST;
     m->document = root;
+    import_convert_file_to_changes(call->change, arena);
     if (file.n_warnings)
         call->change->file_warnings = warnings_json(&file, arena);
     return ERR_OK;
@@ -179,8 +180,8 @@ static void read_first(struct rest_call *c, struct arena *arena)
 {
     const struct import *m = c->change->import;
     if (m->flags && !m->replace) {
-        if (m->document)
-            import_convert_file_to_changes(c->change, arena);
+        c->change->items = m->file ? m->file->items : NULL;
+        c->change->n = m->file && !m->file->n_faults ? m->file->n : 0;
         change_read_first(c, arena);
         return;
     }
@@ -246,7 +247,7 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
     x->gathers = true;
     x->verb = "Import";
     /* Only the worker thread converts other encodings, because that loads files. */
-    x->large = http->body.len > BATCH_INLINE_BYTES || may_have_aliases(a.format, http->body) ||
+    x->large = http->body.len > IMPORT_INLINE_BYTES || may_have_aliases(a.format, http->body) ||
                !utf8_valid(http->body);
     e = x->large ? ERR_OK : read_document(c, http->body, NULL, arena, detail);
     if (e != ERR_OK)
@@ -259,14 +260,5 @@ enum err rest_parse_import_request(const struct http_request *http, struct arena
 enum err rest_parse_import_file(const struct rest_call *call, struct span file,
                                 const char *code_page, struct arena *arena, const char **detail)
 {
-    struct change_set *c = call->change;
-    enum err e = read_document(call, file, code_page, arena, detail);
-    if (e != ERR_OK)
-        return e;
-    import_convert_file_to_changes(c, arena);
-    for (size_t i = 1; i < c->n && !c->n_faults; i++)
-        if (span_equal(c->items[i - 1].key, c->items[i].key))
-            change_set_add_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer,
-                                 "this key is changed twice");
-    return ERR_OK;
+    return read_document(call, file, code_page, arena, detail);
 }

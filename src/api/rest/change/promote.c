@@ -99,8 +99,6 @@ static void read_first(struct rest_call *call, struct arena *arena)
     call->change->keys = ARENA_ARRAY(arena, struct span, call->change->n_keys = 2);
     call->change->keys[0] = ops[0].range.key;
     call->change->keys[1] = promoted_key(ends[0], p->from, arena);
-    for (p->scope = ops[0].range.key; !span_starts(ops[1].range.key, p->scope);)
-        p->scope.len--;
     call->request.type = REQUEST_TXN;
     call->request.txn = (struct kv_txn){ .success = ops, .n_success = 2 };
 }
@@ -154,6 +152,6 @@ static void write_notes(struct jsonw *w, const char *name, const struct promotio
 
 void promote_write(struct jsonw *w, const struct promotion *p)
 {
-    write_notes(w, "warnings", &p->done.warnings);
-    write_notes(w, "missing_secrets", &p->done.missing_secrets);
+    write_notes(w, "warnings", &p->warnings);
+    write_notes(w, "missing_secrets", &p->missing_secrets);
 }

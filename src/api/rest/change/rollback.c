@@ -20,7 +20,7 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
                           struct arena *arena, const char **detail)
 {
     *detail = "/keys: must be an array of at most 120 keys";
-    if (!jdoc_is(keys, JDOC_ARRAY) || !keys->n || keys->n > CHANGES_MAX)
+    if (!jdoc_is(keys, JDOC_ARRAY) || !keys->n || keys->n > TXN_CHANGES_MAX)
         return ERR_BAD_REQUEST;
     c->keys = ARENA_ARRAY(arena, struct span, keys->n);
     for (uint32_t i = 0; i < keys->n; i++) {
@@ -64,6 +64,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
     if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") || in_query.len))
         return ERR_BAD_REQUEST;
+    c->scopes = ARENA_ARRAY(arena, struct span, sizeof(roots) / sizeof(roots[0]));
     if (keys) {
         e = read_keys(c, keys, root, arena, detail);
     } else if (everything) {
@@ -124,28 +125,12 @@ static enum err read_target(struct change_set *c, const struct jdoc *body, struc
     return c->has_version && !jdoc_get(body, "key") ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* All that a batch has changed, as it was before: its keys say what is asked. */
-static enum err read_batch(struct rest_call *call, const struct jdoc *body, struct arena *arena,
-                           const char **detail)
-{
-    struct change_set *c = call->change;
-    enum err e = change_count(body, "batch", arena, &c->undoes, detail);
-    if (e != ERR_OK)
-        return e;
-    *detail = "batch: the number of an import or rollback, with change_log and nothing else";
-    if (!c->undoes || body->n > 1 + (jdoc_get(body, "change_log") != NULL))
-        return ERR_BAD_REQUEST;
-    c->gathers = c->large = true;
-    ask_first(call, arena);
-    return ERR_OK;
-}
-
 enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                        const char **detail)
 {
     static const char *const members[] = { "revision", "time",        "version",    "kind",
                                            "key",      "keys",        "prefix",     "everything",
-                                           "batch",    "environment", "change_log", NULL };
+                                           "environment", "change_log", NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
     struct span in_query = SPAN_NONE;
@@ -160,10 +145,6 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
     if (e == ERR_OK)
         e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, &c->environment, detail);
-    if (e == ERR_OK && jdoc_get(body, "batch"))
-        e = change_clear_implicit_environment(http, c, arena);
-    if (e == ERR_OK && jdoc_get(body, "batch"))
-        return read_batch(call, body, arena, detail);
     if (e == ERR_OK)
         e = read_target(c, body, arena, detail);
     if (e == ERR_OK)
@@ -177,7 +158,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     if (!environment_name_is_valid(c->environment))
         return ERR_BAD_REQUEST;
     e = read_scope(c, body, in_query, arena, detail);
-    c->gathers = c->n_scopes > 0;
+    c->gathers = c->n_scopes > 0 || c->n_keys > change_set_txn_changes_max(c);
     call->names_environment = named || jdoc_get(body, "environment");
     call->consent.restores_all = jdoc_get_bool(body, "everything");
     if (e == ERR_OK)

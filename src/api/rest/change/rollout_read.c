@@ -87,7 +87,7 @@ static enum err read_start(struct request_parser *a, const struct jdoc *body, st
     if (e == ERR_OK)
         e = require(a, s->draft ? !c->list && !c->log.len : jdoc_is(c->list, JDOC_ARRAY),
                     "give either changes, as for /v1/txn and with a change_log, or a draft");
-    if (e == ERR_OK && c->list && c->list->n > CHANGES_MAX)
+    if (e == ERR_OK && c->list && c->list->n > TXN_CHANGES_MAX)
         e = http_refuse(a->detail, ERR_CHANGES,
                         "a rollout can have at most 120 changes, or 60 with a change_log");
     /* Parse the changes now, because the audit log needs their keys even if the request is

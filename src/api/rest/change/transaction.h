@@ -9,14 +9,14 @@
  * Call again whenever the transaction's compares fail. There are four outcomes:
  * - *writes is true: call->request is the transaction to propose.
  * - call->rollout is set: the request has become the start of a rollout.
- * - change->large is set: the change must run in steps (node/rest/large.c).
+ * - change->large is set: a planner must run (core/config/change/planner.h) before the next call.
  * - Otherwise *out is the response.
  * For a list of drafts, call rest_list_drafts_step instead.
  */
 void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct arena *arena,
                          struct http_answer *out, bool *writes);
 /*
- * Parses a large import file into the items of call->change, allocated in the arena. This is slow
+ * Parses a large import file into call->change->import, allocated in the arena. This is slow
  * but reads no state, so it runs on another thread. Errors: ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
  * ERR_BAD_REQUEST. Invalid names and values are recorded as validation errors in the change set.
  */
@@ -67,9 +67,6 @@ struct batch_request {
 void rest_respond_with_batch_or_batch_list(const struct batch *items, size_t n, bool as_list,
                                            int64_t next_page_cursor, const struct kv *kv,
                                            struct arena *arena, struct http_answer *out);
-/* Builds the 202 response for a client that does not wait for its batch to finish. */
-void rest_respond_batch_started(const struct batch *b, const struct change_set *c,
-                                const struct kv *kv, struct arena *arena, struct http_answer *out);
 
 /* Responds to a multi-key change or a draft operation after its transaction was applied. */
 void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,

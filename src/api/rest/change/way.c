@@ -10,7 +10,8 @@
 
 bool change_is_way_parameter(struct span name)
 {
-    return span_is(name, "as") || span_is(name, "title") || span_is(name, "if_plan");
+    return span_is(name, "as") || span_is(name, "title") || span_is(name, "if_plan") ||
+           span_is(name, "parts");
 }
 
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
@@ -19,6 +20,10 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
     if (span_is(name, "if_plan")) {
         c->if_plan = value;
         return value.len ? ERR_OK : http_refuse(detail, ERR_BAD_REQUEST, "if_plan is empty");
+    }
+    if (span_is(name, "parts")) {
+        *detail = "parts must be true or false";
+        return query_parse_bool(value, &c->in_parts);
     }
     if (span_is(name, "title")) {
         c->title = value;
@@ -37,6 +42,8 @@ const char *change_check_way(const struct rest_call *call)
     const struct change_set *c = call->change;
     if (c->title.len && c->as != CHANGE_AS_DRAFT)
         return "title names a draft, so it needs as=draft";
+    if (c->as && c->in_parts)
+        return "a draft or a rollout is one change, so it excludes parts=true";
     if (c->as && c->services)
         return "changes of services cannot be in a draft or a rollout; send them separately";
     if (c->as == CHANGE_AS_ROLLOUT && call->consent.now)
@@ -170,7 +177,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->promotion = planned->promotion;
     c->dry_run = planned->dry_run;
     c->digest = planned->digest;
-    c->file_warnings = planned->file_warnings;
+    c->file_warnings = arena_copy(arena, planned->file_warnings);
     c->consent = &call->consent;
     change_set_warn(c, planned->n_warnings ? planned->warning : NULL);
     c->n_warnings = planned->n_warnings;

@@ -286,7 +286,7 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
     if (a->flag->change_log.len)
         success[n_success++] = change_log_build_put_op(key, a->flag->change_log, a->arena);
     a->call->request.type = REQUEST_TXN;
-    a->call->request.txn = (struct kv_txn){ compares, success, failure, n, n_success, 1, NULL };
+    a->call->request.txn = (struct kv_txn){ compares, success, failure, n, n_success, 1 };
     return ERR_OK;
 }
 

@@ -5,6 +5,7 @@
 #include "core/config/config_int.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/kill_switch.h"
+#include "core/config/change/planner.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 
@@ -145,16 +146,23 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena)
     c->items = from;
 }
 
+size_t change_set_seek(const struct change_set *sorted, struct span key)
+{
+    size_t low = 0, high = sorted->n;
+    while (low < high) {
+        size_t mid = low + (high - low) / 2;
+        if (span_compare(sorted->items[mid].key, key) < 0)
+            low = mid + 1;
+        else
+            high = mid;
+    }
+    return low;
+}
+
 struct change *change_set_find(const struct change_set *sorted, struct span key)
 {
-    for (size_t low = 0, high = sorted->n; low < high;) {
-        size_t mid = (low + high) / 2;
-        int order = span_compare(sorted->items[mid].key, key);
-        if (!order)
-            return &sorted->items[mid];
-        *(order < 0 ? &low : &high) = mid + (order < 0);
-    }
-    return NULL;
+    size_t i = change_set_seek(sorted, key);
+    return i < sorted->n && span_equal(sorted->items[i].key, key) ? &sorted->items[i] : NULL;
 }
 
 static bool is_unchanged(const struct change *x)
@@ -165,6 +173,18 @@ static bool is_unchanged(const struct change *x)
     return v->type == x->type && span_equal(kv_value(v), x->value);
 }
 
+bool change_is_applied(const struct change *x, const struct kv *kv)
+{
+    struct change now = *x;
+    now.before = kv_get(kv, x->key, 0);
+    return is_unchanged(&now);
+}
+
+bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b)
+{
+    return a == b || (a && b && a->type == b->type && span_equal(kv_value(a), kv_value(b)));
+}
+
 static void check_version(struct change_set *c, const struct change *x)
 {
     int64_t version = x->before ? kv_get_cumulative_version_number(x->before) : 0;
@@ -172,11 +192,6 @@ static void check_version(struct change_set *c, const struct change *x)
         return;
     if (x->has_version && x->version == version)
         return;
-    if (c->undoes) {
-        change_set_add_error(c, ERR_CONFLICT, SPAN_NONE,
-                             "a key was changed during the undo; force=true overwrites it");
-        return;
-    }
     struct change_error *f =
         add_error(c, ERR_PRECONDITION, x->pointer,
                   x->has_version ? "it has another version than if_version"
@@ -331,6 +346,14 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }
 
+void change_set_drop_unchanged(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
+    c->so_before = c->unchanged;
+    drop_unchanged(c, kv, names_keys && !c->as ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS,
+                   arena);
+}
+
 static void add_to_digest(struct change_set *c, uint64_t tag, struct span text)
 {
     c->digest = siphash((struct siphash_key){ c->digest, tag }, text, SPAN_NONE);
@@ -341,24 +364,21 @@ struct span change_set_digest_text(const struct change_set *c, struct arena *are
     return arena_format_span(arena, "%016llx", (unsigned long long)c->digest);
 }
 
-void change_set_digest(struct change_set *c, const struct kv *kv, size_t from, size_t n,
-                       struct arena *arena)
+/* Computes c->digest, and adds an error to the set if that differs from c->if_plan. */
+static void check_digest(struct change_set *c, struct arena *arena)
 {
-    if (c->draft || (!c->dry_run && !c->if_plan.len))
+    if (c->draft || c->earlier.changed || c->n_faults || (!c->dry_run && !c->if_plan.len))
         return;
-    c->digest = from ? c->digest : 1;
-    for (size_t i = from; i < from + n && i < c->n; i++) {
-        struct change x = c->items[i];
-        x.before = kv_get(kv, x.key, 0);
-        if (is_unchanged(&x)) /* Whether it is written depends on the way and on ?now. */
+    c->digest = 1;
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        if (is_unchanged(x)) /* Whether it is written depends on the way and on ?now. */
             continue;
-        add_to_digest(c, x.deletes, x.key);
-        add_to_digest(c, x.type, x.value);
-        if (x.before)
-            add_to_digest(c, x.before->type, kv_value(x.before));
+        add_to_digest(c, x->deletes, x->key);
+        add_to_digest(c, x->type, x->value);
+        if (x->before)
+            add_to_digest(c, x->before->type, kv_value(x->before));
     }
-    if (from + n >= c->n && c->if_plan.len && !c->n_faults &&
-        !span_equal(c->if_plan, change_set_digest_text(c, arena)))
+    if (c->if_plan.len && !span_equal(c->if_plan, change_set_digest_text(c, arena)))
         change_set_add_error(c, ERR_PRECONDITION, SPAN_NONE,
                              "values have changed since the preview; preview it again");
 }
@@ -375,9 +395,8 @@ void change_outcome_set_error(struct change_outcome *out, enum err e, const char
 static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
 {
     return arena_format(
-        arena,
-        "there are %zu changes; one transaction can have at most %d, or %d with a change_log", c->n,
-        CHANGES_MAX, CHANGES_MAX / 2);
+        arena, "there are %zu changes; this request can have at most %d, or %d with a change_log",
+        c->n, TXN_CHANGES_MAX, TXN_CHANGES_MAX / 2);
 }
 
 size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
@@ -396,12 +415,16 @@ size_t change_append_kv_ops(const struct change_set *c, const struct change *cha
     return n;
 }
 
+struct kv_compare mod_revision_equals(struct span key, int64_t revision)
+{
+    return (struct kv_compare){
+        .key = key, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = revision
+    };
+}
+
 static struct kv_compare compare_of(const struct change *x)
 {
-    return (struct kv_compare){ .key = x->key,
-                                .target = KV_IF_MOD,
-                                .result = KV_IF_EQUAL,
-                                .number = x->before ? x->before->mod_revision : 0 };
+    return mod_revision_equals(x->key, x->before ? x->before->mod_revision : 0);
 }
 
 /* Returns how many compares to add for keys that already have the requested value. Such keys are
@@ -410,7 +433,7 @@ static struct kv_compare compare_of(const struct change *x)
 static size_t count_compared_noops(const struct change_set *c)
 {
     size_t dropped = c->unchanged - c->so_before;
-    return c->n + dropped + c->more.n_compares <= CHANGES_MAX ? dropped : 0;
+    return c->n + dropped + c->more.n_compares <= TXN_CHANGES_MAX ? dropped : 0;
 }
 
 /* A key that already has the requested value is not written. This builds a compare for each such
@@ -433,19 +456,19 @@ static size_t compare_unchanged(const struct change_set *c, struct kv_compare *o
 /* Builds a transaction that applies all changes if no key was modified since planning. */
 static void make_txn(struct change_set *c, struct arena *arena)
 {
-    size_t n = c->n;
+    size_t n = c->n - c->n_left, compared = c->basis && c->is_validated ? 0 : n;
     const struct kv_txn *more = &c->more;
-    size_t n_compares = n + c->n_guards, n_ops = 0;
+    size_t n_compares = compared + c->n_guards, n_ops = 0;
     struct kv_compare *compares = ARENA_ARRAY(
         arena, struct kv_compare, n_compares + count_compared_noops(c) + more->n_compares + 1);
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * n + c->n_ops + more->n_success + 1);
+    struct kv_op *ops =
+        ARENA_ARRAY(arena, struct kv_op, (c->log.len ? 2 : 1) * n + c->n_ops + more->n_success + 1);
     CHECK(c->n_ops <= CHANGE_EXTRA_MAX && c->n_guards <= CHANGE_GUARDS_MAX);
-    for (size_t i = 0; i < n; i++) {
-        const struct change *x = &c->items[i];
-        compares[i] = compare_of(x);
-        n_ops += change_append_kv_ops(c, x, arena, ops + n_ops);
-    }
-    memcpy(compares + n, c->guards, c->n_guards * sizeof(*compares));
+    for (size_t i = 0; i < compared; i++)
+        compares[i] = compare_of(&c->items[i]);
+    for (size_t i = 0; i < n; i++)
+        n_ops += change_append_kv_ops(c, &c->items[i], arena, ops + n_ops);
+    memcpy(compares + compared, c->guards, c->n_guards * sizeof(*compares));
     n_compares += compare_unchanged(c, compares + n_compares);
     memcpy(ops + n_ops, c->ops, c->n_ops * sizeof(*ops));
     n_ops += c->n_ops;
@@ -469,27 +492,59 @@ static bool fits_in_txn(const struct change_set *c)
     return !c->more.n_success || (ops <= KV_OPS_MAX && compares <= KV_OPS_MAX);
 }
 
+size_t change_set_txn_changes_max(const struct change_set *c)
+{
+    return c->log.len ? TXN_CHANGES_MAX / 2 : TXN_CHANGES_MAX;
+}
+
+size_t change_size_bytes(const struct change_set *c, const struct change *x)
+{
+    return x->key.len + x->value.len + (c->log.len ? x->key.len + c->log.len : 0);
+}
+
+/* Returns how many of the items fit into one revision of at most `max` changes. */
+static size_t count_fitting(const struct change_set *c, size_t max)
+{
+    size_t n = 0;
+    for (size_t bytes = 0; n < c->n && n < max; n++)
+        if ((bytes += change_size_bytes(c, &c->items[n])) > CHANGE_BYTES_MAX && n)
+            break;
+    return n;
+}
+
 bool change_set_exceeds_one_txn(const struct change_set *c)
 {
-    size_t bytes = 0;
-    for (size_t i = 0; i < c->n; i++)
-        bytes += c->items[i].value.len;
-    return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
+    return count_fitting(c, change_set_txn_changes_max(c)) < c->n;
+}
+
+struct change_counts change_set_count(const struct change_set *c, size_t n)
+{
+    struct change_counts counts = c->earlier;
+    counts.changed += n;
+    for (const struct change *x = c->items; x < c->items + n; x++) {
+        counts.removed += x->deletes;
+        counts.added += !x->deletes && !x->there;
+    }
+    return counts;
 }
 
 /* Builds the change set's transaction. A dry run needs the transaction too: config_validate_request
  * validates it, and then keeps it from being written. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out)
 {
-    size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
     *out = (struct change_outcome){ .kind = OUTCOME_WRITES, .version = -1, .set = c };
+    c->n_left = 0;
     if (c->n_faults) {
         out->kind = OUTCOME_INVALID;
     } else if (!c->n && !c->n_ops && !c->more.n_success) {
         out->kind = OUTCOME_PLANNED;
-    } else if (c->gathers && change_set_exceeds_one_txn(c)) {
+    } else if (c->is_validated) {
+        c->n_left = c->n - count_fitting(c, c->basis ? CHANGES_MAX : change_set_txn_changes_max(c));
+        CHECK(!c->n_left || c->in_parts);
+        make_txn(c, arena);
+    } else if (change_set_exceeds_one_txn(c) && c->gathers && !c->as) {
         out->kind = OUTCOME_LARGE;
-    } else if (c->n > max) {
+    } else if (change_set_exceeds_one_txn(c)) {
         change_outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
     } else if (!fits_in_txn(c)) {
         change_outcome_set_error(
@@ -500,20 +555,79 @@ void change_set_build_txn(struct change_set *c, struct arena *arena, struct chan
     }
 }
 
+/* ---- planning ---- */
+
+enum err change_window_fit(struct change_set *c, const struct kv *kv, struct span prefix,
+                           int64_t revision, struct arena *arena)
+{
+    struct change_window *w = &c->window;
+    struct kv_page page;
+    struct span end =
+        w->until.len ? ARENA_JOIN(arena, prefix, w->until) : kv_prefix_end(prefix, arena);
+    w->is_measuring = true;
+    enum err e =
+        kv_page_kept(kv, ARENA_JOIN(arena, prefix, w->from), end,
+                     revision ? revision : kv_revision(kv), CHANGE_WINDOW_KEYS, arena, &page);
+    w->is_measuring = false;
+    if (e == ERR_OK && !page.over)
+        w->until = span_from(page.next, prefix.len);
+    return e;
+}
+
+/* Returns ERR_HISTORY_WIDE if planning everything at once would delay other requests. */
+static enum err plan_at_once(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    struct change_window *w = &c->window;
+    *w = (struct change_window){ .n_sections = 1 };
+    /* The errors of a request's list of changes may have been found when it was parsed. */
+    if (!c->list) {
+        c->items = NULL;
+        c->n = c->cap = c->n_faults = 0;
+    }
+    c->unchanged = 0;
+    for (size_t windows = 0; w->section < w->n_sections; windows++) {
+        if (c->gathers && windows > CHANGE_INLINE_KEYS / CHANGE_WINDOW_KEYS)
+            return ERR_HISTORY_WIDE;
+        enum err e = c->plan(c, kv, arena);
+        if (e != ERR_OK || c->n_faults)
+            return e;
+        w->section += !w->until.len;
+        w->from = w->until;
+        w->until = SPAN_NONE;
+    }
+    return ERR_OK;
+}
+
+/* Returns false if *out has the outcome already. */
+static bool plan(struct change_set *c, const struct kv *kv, struct arena *arena,
+                 struct change_outcome *out)
+{
+    if (c->planner)
+        return change_planner_take_result(c->planner, kv, arena, out);
+    enum err e = plan_at_once(c, kv, arena);
+    if (e == ERR_HISTORY_WIDE && c->gathers)
+        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
+    else if (e != ERR_OK)
+        change_outcome_set_error(out, e, NULL);
+    else if (!c->only_lists)
+        change_set_drop_unchanged(c, kv, arena);
+    return e == ERR_OK;
+}
+
 void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, struct arena *arena,
                                    struct change_outcome *out)
 {
-    if (c->draft) {
+    if ((c->planner || !c->draft) && !plan(c, kv, arena, out))
+        return;
+    if (c->planner && c->draft && c->draft->verb != DRAFT_PUBLISH) {
+        /* The planner has only validated the changes. What is written is the draft. */
+        c->planner = NULL;
+        c->basis = NULL;
+        c->large = c->is_validated = false;
+        c->draft->validated = true;
+    }
+    if (c->draft && !c->planner) {
         draft_perform_action(c, kv, arena, out);
-        return;
-    }
-    enum err e = c->plan(c, kv, arena);
-    if (e == ERR_HISTORY_WIDE && c->gathers) {
-        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
-        return;
-    }
-    if (e != ERR_OK) {
-        change_outcome_set_error(out, e, NULL);
         return;
     }
     if (c->only_lists) {
@@ -521,9 +635,8 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
                                         .set = c };
         return;
     }
-    bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
-    drop_unchanged(c, kv, names_keys && !c->as ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS,
-                   arena);
-    change_set_digest(c, kv, 0, c->n, arena);
+    if (c->promotion && c->dry_run && !c->n) /* Refusing an empty draft would hide the warnings. */
+        c->as = CHANGE_NOW;
+    check_digest(c, arena);
     change_set_build_txn(c, arena, out);
 }

@@ -4,7 +4,6 @@
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/number.h"
-#include "core/config/change/batch.h"
 #include "core/config/change/share.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"

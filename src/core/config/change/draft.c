@@ -368,6 +368,21 @@ static struct change_set *copy_changed_items(const struct change_set *c, const s
     return copy;
 }
 
+static bool is_too_large(const struct change_set *c)
+{
+    size_t bytes = 0;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        bytes += x->key.len + x->value.len;
+    return c->n > DRAFT_CHANGES_MAX || bytes > DRAFT_BYTES_MAX;
+}
+
+static enum err plan_listed_changes(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    (void)kv;
+    change_set_parse_items(c, arena);
+    return ERR_OK;
+}
+
 /* Schemas and guards are checked now, so that a draft can be published once it is approved. */
 static bool validate_proposal(struct change_set *c, const struct kv *kv, struct arena *arena,
                               struct change_outcome *out)
@@ -378,13 +393,19 @@ static bool validate_proposal(struct change_set *c, const struct kv *kv, struct 
     struct kv_txn guards;
     consent.as_draft = true;
     bool large = !tried->n_faults && change_set_exceeds_one_txn(tried);
-    if ((large || c->n > CHANGES_MAX) && draft_is_too_large(c, out))
+    if (c->n > TXN_CHANGES_MAX && is_too_large(c)) {
+        change_outcome_set_error(out, ERR_CHANGES, DRAFT_LIMIT_MESSAGE);
         return false;
+    }
     if (large && !c->draft->validated) {
-        *c = *tried;
-        c->cap = c->n;
-        c->consent = memcpy(arena_alloc(arena, sizeof(consent)), &consent, sizeof(consent));
-        draft_continue_in_steps(c, arena, out);
+        c->plan = plan_listed_changes;
+        c->is_planned = true;
+        c->environment = arena_copy(arena, c->environment); /* It may be the stored draft's. */
+        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
+    }
+    if (large && c->draft->validated && c->dry_run) {
+        *out = (struct change_outcome){ .kind = OUTCOME_PLANNED, .version = -1, .set = tried };
+        return false;
     }
     if (large)
         return c->draft->validated;
@@ -422,7 +443,7 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
 {
     struct change_set one = *c;
     /* The request's first read covers only the keys that fit in one transaction. */
-    if (c->n > CHANGES_MAX && !(c->n_faults && c->faults[0].err == ERR_BAD_REQUEST) &&
+    if (c->n > TXN_CHANGES_MAX && !(c->n_faults && c->faults[0].err == ERR_BAD_REQUEST) &&
         draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK) {
         c->n_faults = 0;
         add_error(c, ERR_PERMISSION_DENIED, "permission denied: a proposal needs read on its keys");
@@ -868,14 +889,33 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     if (events >= DRAFT_EVENTS_MAX)
         add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
     /* The errors describe the draft's state, so only a caller who may read it gets them. */
-    bool large = !c->n_faults && change_set_exceeds_one_txn(c);
-    enum err denial = c->n_faults || large ? draft_authorize_view(c, d, arena) : ERR_OK;
+    enum err denial = c->n_faults ? draft_authorize_view(c, d, arena) : ERR_OK;
     if (denial != ERR_OK)
         change_outcome_set_error(out, denial, NULL);
-    else if (!large)
+    else
         change_set_build_txn(c, arena, out);
-    else if (!draft_is_too_large(c, out))
-        draft_continue_in_steps(c, arena, out);
+}
+
+/* The plan function of a draft that exceeds one transaction. */
+static enum err plan_publication(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    struct change_outcome refusal;
+    struct draft d;
+    c->n_ops = c->n_guards = 0;
+    if (!draft_find_requested(c, kv, arena, &d, &refusal))
+        return refusal.err;
+    if (d.state == DRAFT_ROLLING)
+        return ERR_DRAFT_STATE;
+    publish(c, &d, kv, arena);
+    /* These point into the stored draft, which may be gone by the next step. */
+    c->log = arena_copy(arena, c->log);
+    c->environment = arena_copy(arena, c->environment);
+    return draft_authorize_view(c, &d, arena);
+}
+
+static bool exceeds_one_txn(const struct draft *d)
+{
+    return d->changes->n > change_set_txn_changes_max(&(struct change_set){ .log = d->log });
 }
 
 static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
@@ -923,8 +963,12 @@ void draft_perform_action(struct change_set *c, const struct kv *kv, struct aren
         edit_in_place(c, &d, kv, arena, out);
     else if (c->draft->verb == DRAFT_EDIT)
         propose(c, &d, kv, arena, out);
-    else
+    else if (c->draft->verb != DRAFT_PUBLISH || !exceeds_one_txn(&d))
         change_draft(c, &d, kv, arena, out);
+    else {
+        c->plan = plan_publication;
+        *out = (struct change_outcome){ .kind = OUTCOME_LARGE, .version = -1, .set = c };
+    }
 }
 
 /* ---- scheduled publication ---- */

@@ -7,7 +7,6 @@
 #include "core/config/change/draft_conflicts.h"
 #include "base/format.h"
 #include "base/number.h"
-#include "core/config/change/batch.h"
 #include "core/rollout/rollout.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/flagset.h"
@@ -116,22 +115,6 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
     }
     arena_close(&scratch);
     return all;
-}
-
-const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
-                                   const struct kv *kv, struct arena *arena)
-{
-    struct pending_writes *writes = batch_build_index_of_pending_writes(b, kv, arena);
-    struct impact *m = impact_on_flags(step, kv, arena);
-    for (const struct impact_value *v = m ? m->values : NULL; v; v = v->next) {
-        struct span key = v->source[IMPACT_BEFORE];
-        if (v->kind == LINK_FLAG && key.len && is_off(m, v, IMPACT_BEFORE) &&
-            !is_off(m, v, IMPACT_AFTER) && !batch_is_last_writer_of_key(writes, key) &&
-            !batch_key_value_is_same_as_at_revision(kv, key, batch_base_revision(b)))
-            return arena_format(arena, "flag %.*s was switched off since the batch was planned",
-                                SPAN_ARG(v->name));
-    }
-    return NULL;
 }
 
 struct draft_rollback draft_describe_rollback(int64_t rollout, const struct rollout_state *end)

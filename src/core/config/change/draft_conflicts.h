@@ -2,7 +2,6 @@
 #pragma once
 #include "core/config/config.h"
 
-struct batch;
 struct rollout;
 struct rollout_state;
 
@@ -22,9 +21,6 @@ struct draft_conflicts {
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);
 const char *draft_explain_changed_key(struct span key, struct arena *arena);
-/* Returns why a batch must stop if its next step would undo a later kill switch, or else NULL. */
-const char *batch_find_kill_switch(const struct change_set *step, const struct batch *b,
-                                   const struct kv *kv, struct arena *arena);
 /* Adds the operation that marks the rollout's draft as published, or else as rejected. */
 void draft_end_rollout(struct change_set *c, const struct kv *kv, const struct rollout *r,
                        const struct rollout_state *end, struct arena *arena);
@@ -41,17 +37,6 @@ void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d,
 bool draft_awaits_rollout_result(const struct kv *kv, const struct draft *d,
                                  const struct rollout *r, bool done, struct arena *arena);
 
-/* ---- draft_batch.c ---- */
-
-/* True if the key has the value that the change gives it. */
-bool change_is_applied(const struct change *x, const struct kv *kv);
-/* Marks a draft as failed if its batch no longer runs, and sets the reason. */
-void draft_refresh_state_from_its_batch(const struct kv *kv, struct draft *d, struct arena *arena);
-/* True, with the error in `out`, if changes that exceed one transaction cannot be a draft. */
-bool draft_is_too_large(const struct change_set *c, struct change_outcome *out);
-/* Hands the changes over to be validated in steps (OUTCOME_LARGE). */
-void draft_continue_in_steps(struct change_set *c, struct arena *arena, struct change_outcome *out);
-
 /* ---- draft_permissions.c ---- */
 
 /* False if the approvals are void, because the author may not propose the changes in `c`. A
@@ -60,10 +45,3 @@ bool draft_author_may_propose(const struct change_set *c, const struct draft *d,
                               const struct draft_required_approvals *needed, const struct kv *kv,
                               struct arena *arena);
 #define DRAFT_AUTHOR_MESSAGE "who wrote it may not propose it (any more): propose it anew"
-
-/* ---- draft_dependencies.c ---- */
-
-/* True if the batch step `txn` makes a value that needs approvals depend on a key that another
- * client has changed since the batch was planned. No reviewer has seen that key's value. */
-bool draft_step_inputs_changed(const struct config_callbacks *world, const struct kv *kv,
-                               const struct kv_txn *txn, struct arena *arena);

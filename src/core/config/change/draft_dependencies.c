@@ -47,7 +47,6 @@ struct closure {
     struct impact *impact;
     enum impact_side side;
     bool any_guard; /* true to consider all guards, not only those that require approvals */
-    bool changed;   /* in a batch's step: another client has changed a key that was looked up */
     struct map by_name;
     struct map flag_targets; /* lists of struct flag_target, by the address of the definition */
     struct dependency *first, *last, *current;
@@ -199,8 +198,6 @@ static void look_up(struct closure *c, struct dependency *d)
         struct span key =
             impact_build_config_or_flag_store_key(d->kind, chain[i], d->name, c->scratch);
         bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
-        if (txn && txn->pending && batch_key_changed_since_plan(txn->pending, key))
-            c->changed = true;
         if (found && d->kind == LINK_RULE)
             found = i < reader->levels[c->side] &&
                     impact_find_shared_targeting_rule(m, reader->chain[c->side][i], c->side,
@@ -567,17 +564,6 @@ void impact_collect_guard_inputs(struct impact *m)
     CHECK(m->seen);
     build_closure(&after);
     map_close(&after.by_name);
-}
-
-bool draft_step_inputs_changed(const struct config_callbacks *world, const struct kv *kv,
-                               const struct kv_txn *txn, struct arena *arena)
-{
-    struct impact m = { .world = world, .kv = kv, .txn = txn, .arena = arena };
-    struct closure after = { .impact = &m, .side = IMPACT_AFTER };
-    impact_find_values_affected_by_txn(&m, 0, txn->n_success);
-    build_closure(&after);
-    map_close(&after.by_name);
-    return after.changed || m.over;
 }
 
 /* ---- running rollouts ---- */

@@ -157,7 +157,7 @@ static bool may_propose_schema(const struct change_set *c, struct span as, struc
     if (!span_starts(key, root) || !c->list || !c->world->machine)
         return false;
     arena_open(&arena, c->world->machine->alloc);
-    for (uint32_t i = 0; i < c->list->n && i < CHANGES_MAX && !may; i++) {
+    for (uint32_t i = 0; i < c->list->n && i < TXN_CHANGES_MAX && !may; i++) {
         struct span named = jdoc_get_text(&c->list->items[i], "environment");
         struct span environment = named.len ? named : c->environment;
         struct change config = { .key = config_build_store_key(&arena, environment,

@@ -55,7 +55,6 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->batch = jdoc_get_uint(state, "batch", 0);
         read_rollback(kv, state, out);
         draft_refresh_state_from_its_rollout(kv, out, arena);
-        draft_refresh_state_from_its_batch(kv, out, arena);
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= DRAFT_CHANGES_MAX &&

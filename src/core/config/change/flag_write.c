@@ -17,7 +17,7 @@ static void note(struct flag_list *list, struct span entry)
 {
     size_t len = strlen(list->text);
     list->n++;
-    if (len + 2 + entry.len >= sizeof(list->text)) {
+    if ((len ? len + 2 : 0) + entry.len >= sizeof(list->text)) {
         list->unnamed++;
         return;
     }
@@ -27,6 +27,22 @@ static void note(struct flag_list *list, struct span entry)
     }
     memcpy(list->text + len, entry.data, entry.len);
     list->text[len + entry.len] = 0;
+}
+
+static void append_list(struct flag_list *list, const struct flag_list *more)
+{
+    size_t n = list->n, unnamed = list->unnamed;
+    if (!more->n)
+        return;
+    note(list, span_text(more->text));
+    list->unnamed = unnamed + (list->unnamed > unnamed ? more->n : more->unnamed);
+    list->n = n + more->n;
+}
+
+void flag_notes_add(struct flag_notes *notes, const struct flag_notes *more)
+{
+    append_list(&notes->stay_off, &more->stay_off);
+    append_list(&notes->off_variants, &more->off_variants);
 }
 
 static struct span name_of(struct span key)

@@ -24,5 +24,6 @@ bool flag_complete_implied(struct change_set *c, const struct kv *kv, struct cha
  * The writes of `txn`, which may be NULL, count as applied. */
 bool flag_hides_one_that_is_on(const struct kv *kv, const struct kv_txn *txn, struct span key,
                                struct arena *arena);
+void flag_notes_add(struct flag_notes *notes, const struct flag_notes *more);
 /* Returns the notes of c->flags as a warning, or NULL. */
 const char *flag_notes_text(const struct change_set *c, struct arena *arena);

@@ -81,7 +81,9 @@ static void keep_format(const struct import *import, const struct kv *kv, struct
     }
 }
 
-void import_keep_type(struct change_set *c, const struct kv *kv, struct change *change,
+/* If the imported value equals the stored one, keeps the stored type and number formatting, so that
+ * importing a file twice changes nothing. Then applies config_keep_type. */
+static void keep_type(struct change_set *c, const struct kv *kv, struct change *change,
                       struct arena *arena)
 {
     keep_format(c->import, kv, change, arena);
@@ -219,73 +221,116 @@ bool import_key_is_protected_from_deletion(const struct import *import, struct s
 
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena)
 {
-    struct importer i = { .c = c, .m = c->import, .arena = arena };
+    struct change_set *file = ARENA_NEW(arena, struct change_set);
+    struct importer i = { .c = file, .m = c->import, .arena = arena };
     CHECK(i.m->document);
-    c->n = c->n_faults = 0;
-    if (i.m->flags) {
-        import_flags(&i);
-        change_set_sort_by_key(c, arena);
-        return;
-    }
+    file->environment = c->environment;
     buf_open(&i.name, arena->alloc);
     buf_span(&i.name, i.m->prefix);
-    import_object(&i, i.m->document);
+    if (i.m->flags)
+        import_flags(&i);
+    else
+        import_object(&i, i.m->document);
     buf_close(&i.name);
-    change_set_sort_by_key(c, arena);
+    change_set_sort_by_key(file, arena);
+    for (size_t k = 1; k < file->n && !file->n_faults; k++)
+        if (span_equal(file->items[k - 1].key, file->items[k].key))
+            change_set_add_error(file, ERR_KEY_DUPLICATE, file->items[k].pointer,
+                                 "this key is changed twice");
+    c->import->file = file;
+}
+
+/* ---- planning ---- */
+
+/* Completes the items from the index `from` on, which the file has given. */
+static enum err complete_items(struct change_set *c, const struct kv *kv, size_t from,
+                               struct arena *arena)
+{
+    for (struct change *x = c->items + from; x < c->items + c->n; x++) {
+        /* Flags have no common prefix, on which the request could have been authorized. */
+        enum err e = c->import->flags ? config_authorize_read(c->world, x->key, SPAN_NONE) : ERR_OK;
+        if (e != ERR_OK)
+            return e;
+        const char *why = c->import->flags ? flag_complete(c, kv, x, FLAG_WRITTEN, arena) : NULL;
+        if (why)
+            change_set_add_error(c, ERR_BAD_REQUEST, x->pointer, why);
+        keep_type(c, kv, x, arena);
+    }
+    return ERR_OK;
+}
+
+static enum err plan_segments(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    const struct change_set *file = c->import->file;
+    c->n_faults = file->n_faults;
+    memcpy(c->faults, file->faults, sizeof(c->faults));
+    if (c->n_faults || !c->import->flags || !file->n)
+        return ERR_OK;
+    /* The key of the shared segments sorts after those of all flags. */
+    const struct change *last = &file->items[file->n - 1];
+    if (!span_starts(last->key, keys_prefix(KEYS_FLAGSET)))
+        return ERR_OK;
+    enum err e = import_plan_segments(c, kv, last->key, arena);
+    return e == ERR_OK && !c->n_faults ? complete_items(c, kv, 0, arena) : e;
 }
 
 struct removal_scan {
     struct change_set *c;
     const struct kv *kv;
     struct arena *arena;
-    size_t at; /* The next index in c->items, which is in the same key order as the scan. */
-    size_t n;
 };
 
 static void remove_missing(void *context, struct span rest, const struct kv_version *v,
-                           const struct kv_version *same)
+                           const struct kv_version *none)
 {
     struct removal_scan *r = context;
     struct change_set *c = r->c;
-    (void)same;
-    if (import_key_is_protected_from_deletion(c->import, rest))
-        return;
-    while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
-        r->at++;
-    if (r->at < r->n && span_equal(c->items[r->at].key, kv_key(v)))
+    (void)none;
+    if (import_key_is_protected_from_deletion(c->import, rest) ||
+        change_set_find(c->import->file, kv_key(v)))
         return;
     struct change x = { .key = arena_copy(r->arena, kv_key(v)), .deletes = true };
     if (flag_complete_implied(c, r->kv, &x, r->arena))
         *change_set_add_item(c, r->arena) = x;
 }
 
+static enum err plan_removals(struct change_set *c, const struct kv *kv, struct span prefix,
+                              struct arena *arena)
+{
+    struct change_walk all = { { prefix }, 1, .from = c->window.from, .until = c->window.until };
+    struct removal_scan r = { c, kv, arena };
+    /* A key that is created meanwhile must not survive. A planner sees that by itself. */
+    if (!c->planner) {
+        c->guards[0] = config_compare_no_puts(kv, prefix, kv_prefix_end(prefix, arena));
+        c->n_guards = 1;
+    }
+    return config_join_key_ranges_by_name(kv, &all, &(struct change_walk){ .n = 0 }, arena,
+                                          remove_missing, &r);
+}
+
+/* The first section has the segments, and the second the names of the file and of the store. */
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    const struct import *m = c->import;
-    import_convert_file_to_changes(c, arena);
-    enum err planned = import_plan_segments(c, kv, arena);
-    if (planned != ERR_OK)
-        return planned;
-    for (size_t i = 0; i < c->n && !c->n_faults; i++) {
-        /* Check read permission on every flag. The request's earlier authorization covered only as
-         * many flags as fit in one transaction. */
-        enum err e =
-            m->flags ? config_authorize_read(c->world, c->items[i].key, SPAN_NONE) : ERR_OK;
-        if (e != ERR_OK)
-            return e;
-        const char *why = m->flags ? flag_complete(c, kv, &c->items[i], FLAG_WRITTEN, arena) : NULL;
-        if (why)
-            change_set_add_error(c, ERR_BAD_REQUEST, c->items[i].pointer, why);
-        import_keep_type(c, kv, &c->items[i], arena);
+    const struct change_set *file = c->import->file;
+    struct change_window *w = &c->window;
+    w->n_sections = 2;
+    if (!w->section)
+        return plan_segments(c, kv, arena);
+    struct span prefix = import_get_target_key_prefix(c, arena);
+    enum err e = c->import->replace ? change_window_fit(c, kv, prefix, 0, arena) : ERR_OK;
+    struct span end =
+        w->until.len ? ARENA_JOIN(arena, prefix, w->until) : kv_prefix_end(prefix, arena);
+    size_t first = c->n;
+    for (size_t i = change_set_seek(file, ARENA_JOIN(arena, prefix, w->from));
+         i < file->n && span_compare(file->items[i].key, end) < 0; i++) {
+        if (c->n - first == CHANGE_WINDOW_KEYS) {
+            w->until = span_from(file->items[i].key, prefix.len);
+            break;
+        }
+        *change_set_add_item(c, arena) = file->items[i];
     }
-    if (!m->replace || c->n_faults)
-        return ERR_OK;
-    struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
-    /* The import deletes every key that is not in the file. Make it fail and be planned again if a
-     * key is written under the prefix meanwhile, or that key would survive. */
-    c->guards[0] =
-        config_compare_no_puts(kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
-    c->n_guards = 1;
-    struct removal_scan r = { .c = c, .kv = kv, .arena = arena, .n = c->n };
-    return config_join_key_ranges_by_name(kv, &all, &all, arena, remove_missing, &r);
+    if (e == ERR_OK)
+        e = complete_items(c, kv, first, arena);
+    return e == ERR_OK && c->import->replace && !c->n_faults ? plan_removals(c, kv, prefix, arena)
+                                                             : e;
 }

@@ -287,7 +287,8 @@ static const char *read_schema_key(struct change_parser *r)
     r->x->key = config_build_schema_or_guard_key(KEYS_SCHEMA, r->name, r->arena);
     if (jdoc_get(r->item, "environment"))
         add_field_error(r, "environment", "a schema applies in all environments; leave this out");
-    if (++*r->schemas > CHANGE_SCHEMAS_MAX || r->c->list->n > CHANGES_MAX / (r->c->log.len ? 2 : 1))
+    if (++*r->schemas > CHANGE_SCHEMAS_MAX ||
+        r->c->list->n > TXN_CHANGES_MAX / (r->c->log.len ? 2 : 1))
         add_field_error(r, "kind", "schemas must fit into one transaction, which takes 20 of them");
     if (!jdoc_get(r->item, "key"))
         return "is missing; the schema of all configs has the key \"\"";

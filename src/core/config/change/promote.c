@@ -1,10 +1,9 @@
-/* Plans a promotion. The store can change between steps, so no pointers into it are kept.
+/* Plans a promotion. Each of its names is a section of the work.
  *
  * A promoted flag keeps the hash that it has in the source, so that users get the same variants. It
  * takes along the segments that the target lacks. It never overwrites one, because environments
  * often have their own testers, and other flags may use it. */
 #include "core/config/change/promote.h"
-#include "core/config/change/batch.h"
 #include "core/config/change/flag_hash.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/segments.h"
@@ -14,7 +13,7 @@
 #include "core/flagset/segment.h"
 #include "core/project/plan.h"
 
-enum { PAGE_KEYS = 100, SOURCE = 0, TARGET = 1 };
+enum { SOURCE = 0, TARGET = 1 };
 
 struct step {
     struct change_set *c;
@@ -38,7 +37,7 @@ static void note(const struct step *s, struct promotion_notes *notes, struct spa
 static void note_secret(void *context, struct span reference)
 {
     const struct step *s = context;
-    note(s, &s->p->done.missing_secrets, reference);
+    note(s, &s->p->missing_secrets, reference);
 }
 
 static const char *kind_of(const struct step *s)
@@ -57,7 +56,7 @@ static struct span shown_name(const struct step *s)
 
 static void warn(const struct step *s, struct span rest, const char *what, const char *why)
 {
-    note(s, &s->p->done.warnings,
+    note(s, &s->p->warnings,
          arena_format_span(s->scratch, "%s %.*s%.*s %s in %.*s%s", kind_of(s),
                            SPAN_ARG(shown_name(s)), SPAN_ARG(rest), what,
                            SPAN_ARG(s->c->environment), why));
@@ -122,7 +121,7 @@ static void promote_segment(void *context, struct span name)
         (!from.shared && !to.shared && is_planned(s, name, key)))
         return;
     if (to.version || from.shared) {
-        note(s, &s->p->done.warnings,
+        note(s, &s->p->warnings,
              arena_format_span(
                  s->scratch, "segment %.*s %s in %.*s, so other users get its flags there; %s",
                  SPAN_ARG(name), to.version ? "differs" : "is missing", SPAN_ARG(s->c->environment),
@@ -135,8 +134,6 @@ static void promote_segment(void *context, struct span name)
                          .value = arena_copy(s->arena, kv_value(from.version)),
                          .type = KV_JSON,
                          .has_version = true };
-    while (!span_starts(key, s->p->scope))
-        s->p->scope.len--;
 }
 
 /* Decides on a name that only the target has. Returns true if it is deleted. */
@@ -168,7 +165,6 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
                         .deletes = !source };
     struct span old = now ? kv_value(now) : SPAN_NONE;
     bool flag = s->name->kind == KEYS_FLAG && !segment_is_key(x.key);
-    s->p->done.seen++;
     x.there = now && span_equal(kv_key(now), x.key);
     secret_refs_find_missing(s->c->world, s->kv, &x, s->scratch, note_secret, s);
     if (flag)
@@ -177,13 +173,12 @@ static void visit(void *context, struct span rest, const struct kv_version *sour
         return;
     if (source &&
         (config_versions_have_same_value(source, now) || (flag && !adapt_flag(s, rest, old, &x)))) {
-        s->p->done.unchanged++;
         change_set_record_unchanged_key(s->c, x.key);
         return;
     }
     x.key = arena_copy(s->arena, x.key);
     x.value = arena_copy(s->arena, x.value);
-    /* A large promotion is planned ahead, and must not overwrite a later kill switch. */
+    /* A draft or rollout of this plan must not overwrite a later kill switch. */
     x.has_version = s->name->kind == KEYS_FLAG;
     x.version = x.there ? kv_get_cumulative_version_number(now) : 0;
     x.before = x.there ? now : NULL;
@@ -219,31 +214,36 @@ static const struct kv_version *nearest(const struct step *s, const struct chang
     return v;
 }
 
-/* Visits the names below a prefix as far as one page of each environment reaches. */
+/* Visits the names of the window. */
 static enum err scan(struct step *s)
 {
-    struct span from = s->p->done.next, until = SPAN_NONE;
     for (const struct change_walk *w = s->sides; w < s->sides + 2; w++)
         for (const struct span *prefix = w->prefixes; prefix < w->prefixes + w->n; prefix++) {
-            struct kv_page page;
-            struct span end = until.len ? ARENA_JOIN(s->scratch, *prefix, until)
-                                        : kv_prefix_end(*prefix, s->scratch);
-            enum err e = kv_page(s->kv, ARENA_JOIN(s->scratch, *prefix, from), end,
-                                 kv_revision(s->kv), PAGE_KEYS, s->scratch, &page);
+            enum err e = change_window_fit(s->c, s->kv, *prefix, 0, s->arena);
             if (e != ERR_OK)
                 return e;
-            until = page.over ? until : span_from(page.next, prefix->len);
         }
-    s->sides[SOURCE].from = s->sides[TARGET].from = from;
-    s->sides[SOURCE].until = s->sides[TARGET].until = until;
-    s->p->done.next = arena_copy(s->arena, until);
+    s->sides[SOURCE].from = s->sides[TARGET].from = s->c->window.from;
+    s->sides[SOURCE].until = s->sides[TARGET].until = s->c->window.until;
     return config_join_key_ranges_by_name(s->kv, &s->sides[SOURCE], &s->sides[TARGET], s->scratch,
                                           visit, s);
 }
 
+/* True if an earlier name of the request includes this one. */
+static bool is_covered(const struct step *s)
+{
+    for (size_t i = 0; i < s->c->window.section; i++) {
+        const struct promoted_name *n = s->p->names[i].item;
+        if (n->kind == s->name->kind &&
+            (n->prefix ? span_starts : span_equal)(s->name->name, n->name))
+            return true;
+    }
+    return false;
+}
+
 static enum err plan_name(struct step *s)
 {
-    const struct promoted_name *n = s->name, *last = s->p->done.last;
+    const struct promoted_name *n = s->name;
     bool in_source = open_side(s, s->p->from, &s->sides[SOURCE]);
     bool in_target = open_side(s, s->c->environment, &s->sides[TARGET]);
     if (s->c->n_faults)
@@ -256,40 +256,22 @@ static enum err plan_name(struct step *s)
                n->prefix ? "below " : "", SPAN_ARG(shown_name(s)),
                in_target ? "to delete it from the target, promote it with prune"
                          : "check the name, and end a prefix with a slash");
-    if (s->c->n_faults || (last && last != n && last->kind == n->kind &&
-                           (last->prefix ? span_starts : span_equal)(n->name, last->name)))
+    if (s->c->n_faults || is_covered(s))
         return ERR_OK;
-    s->p->done.last = n;
     if (n->prefix)
         return scan(s);
     visit(s, SPAN_NONE, nearest(s, &s->sides[SOURCE]), nearest(s, &s->sides[TARGET]));
     return ERR_OK;
 }
 
-enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena *arena, bool *more)
+enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct promotion *p = c->promotion;
     struct arena scratch;
-    struct step s = { c, p, kv, arena, &scratch, .name = p->names[p->done.at].item };
+    struct step s = { c, p, kv, arena, &scratch, .name = p->names[c->window.section].item };
+    c->window.n_sections = p->n_names;
     arena_open(&scratch, arena->alloc);
     enum err e = plan_name(&s);
     arena_close(&scratch);
-    p->done.at += !p->done.next.len;
-    c->unchanged = c->so_before = p->done.unchanged;
-    *more = e == ERR_OK && !c->n_faults && p->done.at < p->n_names;
-    /* An empty draft is refused, which would hide the warnings. */
-    if (!*more && c->dry_run && !c->n)
-        c->as = CHANGE_NOW;
-    return e;
-}
-
-enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv, struct arena *arena)
-{
-    enum err e = ERR_OK;
-    c->n = c->n_faults = 0;
-    c->promotion->done = (struct promotion_progress){ 0 };
-    for (bool more = true; more && e == ERR_OK;)
-        e = c->promotion->done.seen > BATCH_INLINE_KEYS ? ERR_HISTORY_WIDE
-                                                        : promotion_step(c, kv, arena, &more);
     return e;
 }

@@ -22,18 +22,12 @@ struct promotion_notes {
 };
 
 struct promotion {
-    struct arena *arena; /* The request's arena, which outlives that of a batch's planner. */
+    struct arena *arena; /* The request's arena, which outlives those of the planner. */
     struct span from, project;
     struct sort_entry *names; /* of struct promoted_name, sorted so that a prefix comes first */
     size_t n_names;
-    struct span scope; /* the prefix that all written keys share */
     bool prune;
-    struct promotion_progress {
-        size_t at, seen, unchanged;
-        struct span next; /* where the scan of names[at] resumes, relative to that prefix */
-        const struct promoted_name *last; /* the last name that no other one covers */
-        struct promotion_notes warnings, missing_secrets;
-    } done;
+    struct promotion_notes warnings, missing_secrets;
 };
 
 static inline struct span promoted_key(const struct promoted_name *n, struct span environment,
@@ -42,10 +36,5 @@ static inline struct span promoted_key(const struct promoted_name *n, struct spa
     return ARENA_JOIN(arena, keys_prefix(n->kind), environment, SPAN("/"), n->name);
 }
 
-/* Plans the next few names, and sets *more if others remain. The changes are allocated in `arena`.
- * promotion.done must be zero at the first step. */
-enum err promotion_step(struct change_set *c, const struct kv *kv, struct arena *arena,
-                        bool *more) MUST_CHECK;
-/* Plans everything at once. Returns ERR_HISTORY_WIDE if that would delay other requests. */
 enum err change_set_plan_promotion(struct change_set *c, const struct kv *kv,
                                    struct arena *arena) MUST_CHECK;

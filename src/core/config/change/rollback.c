@@ -1,4 +1,4 @@
-/* Rollback rewrites keys with the values that they had at an earlier revision, in one transaction.
+/* Rollback rewrites keys with the values that they had at an earlier revision.
  * This file also has the merged scan of two states that rollbacks, diffs and imports use. */
 #include "base/check.h"
 #include "base/format.h"
@@ -110,9 +110,9 @@ struct rollback_context {
     struct arena *arena;
 };
 
-bool rollback_must_write(const struct change_set *c, const struct kv *kv,
-                         const struct kv_version *was, const struct kv_version *is,
-                         struct arena *arena)
+static bool rollback_must_write(const struct change_set *c, const struct kv *kv,
+                                const struct kv_version *was, const struct kv_version *is,
+                                struct arena *arena)
 {
     struct span key = was ? kv_key(was) : is ? kv_key(is) : SPAN_NONE;
     struct span records = keys_prefix(KEYS_ENV);
@@ -131,7 +131,7 @@ static void undo(struct rollback_context *u, struct span key, const struct kv_ve
     if (!rollback_must_write(u->c, u->kv, was, is, u->arena))
         return;
     struct change x = { .key = arena_copy(u->arena, key), .deletes = was == NULL };
-    if (was) { /* no copy needed: the transaction is built before any compaction can run */
+    if (was) {
         x.value = kv_value(was);
         x.type = was->type;
     }
@@ -317,32 +317,40 @@ void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
                              "name a revision or version, which confman timeline lists");
 }
 
+/* Finds the target revision, and plans the single keys. */
+static enum err plan_keys(struct rollback_context *u)
+{
+    struct change_set *c = u->c;
+    /* Report an error if the user named a flag as if it were a config. Check this only for a single
+     * key, because a list of keys may legitimately include a config that never existed. */
+    if (c->n_keys == 1 && report_flag_as_config(c, u->kv, c->keys[0], u->arena))
+        return ERR_OK;
+    /* A planner's other windows rely on the revision that a time has meant at first. */
+    if (c->has_time && !(c->planner && c->revision)) {
+        change_set_resolve_rollback_time(c, u->kv, u->arena);
+    } else if (c->has_version && c->version < 0) {
+        find_previous_version(c, u->kv, u->arena);
+    } else if (c->has_version) {
+        c->revision = kv_revision_of(u->kv, c->keys[0], c->version);
+        if (!c->revision)
+            report_missing_version(c, u->kv, u->arena);
+    }
+    return c->n_faults ? ERR_OK : undo_keys(u, u->kv);
+}
+
+/* The first section has the single keys, and each further one a prefix. */
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct rollback_context u = { c, kv, arena };
-    c->n = c->n_faults = 0;
-    /* Report an error if the user named a flag as if it were a config. Check this only for a single
-     * key, because a list of keys may legitimately include a config that never existed. */
-    if (c->n_keys == 1 && report_flag_as_config(c, kv, c->keys[0], arena))
-        return ERR_OK;
-    if (c->has_time) {
-        change_set_resolve_rollback_time(c, kv, arena);
-        if (c->n_faults)
-            return ERR_OK;
-    } else if (c->has_version && c->version < 0) {
-        find_previous_version(c, kv, arena);
-    } else if (c->has_version) {
-        c->revision = kv_revision_of(kv, c->keys[0], c->version);
-        if (!c->revision)
-            report_missing_version(c, kv, arena);
-    }
-    enum err e = ERR_OK;
-    if (c->n_keys && !c->n_faults)
-        e = undo_keys(&u, kv);
-    for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
-        struct change_walk then = { { c->scopes[i] }, 1, .revision = c->revision };
-        struct change_walk now = { { c->scopes[i] }, .n = 1 };
-        e = config_join_key_ranges_by_name(kv, &then, &now, arena, undo_each, &u);
-    }
-    return e;
+    const struct change_window *w = &c->window;
+    c->window.n_sections = 1 + c->n_scopes;
+    if (!w->section)
+        return plan_keys(&u);
+    struct span prefix = c->scopes[w->section - 1];
+    enum err e = change_window_fit(c, kv, prefix, c->revision, arena);
+    if (e == ERR_OK)
+        e = change_window_fit(c, kv, prefix, 0, arena);
+    struct change_walk then = { { prefix }, 1, c->revision, w->from, w->until };
+    struct change_walk now = { { prefix }, 1, 0, w->from, w->until };
+    return e == ERR_OK ? config_join_key_ranges_by_name(kv, &then, &now, arena, undo_each, &u) : e;
 }

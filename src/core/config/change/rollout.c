@@ -13,7 +13,8 @@
 #include "core/flagset/flagset.h"
 #include "core/flagset/segment.h"
 
-_Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
+_Static_assert((int)ROLLOUT_CHANGES_MAX == (int)TXN_CHANGES_MAX,
+               "a rollout ends as one transaction");
 enum { PRUNE_MAX = 32 };
 /* Before a rollout starts, its flags and the shared rules are compiled in each environment, to
  * check that they are valid there. This limits the total bytes compiled. */
@@ -666,7 +667,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
      * rollout running. */
     ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
-    *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };
+    *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0 };
     compare_keys(&r->plan, kv, arena, out);
     return check_mixes(s, kv, arena);
 }
@@ -846,7 +847,7 @@ void rollout_build_txn_to_mark_rollout_done(const struct rollout *r,
     struct change_set *c = items_of(r, NULL, arena);
     CHECK(next->phase == ROLLOUT_DONE);
     add_state_ops(c, r, next, kv, arena);
-    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0, NULL };
+    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
 }
 
 const char *rollout_build_state_transition_txn(const struct rollout *r,
@@ -875,7 +876,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
     add_state_ops(c, r, next, kv, arena);
     if (done)
         return build_final_txn(r, c, kv, arena, out);
-    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0, NULL };
+    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
     return opens && rollout_current_wave_selects_end_users(&r->plan, next)
                ? add_mixes(r, next, kv, arena, out)
                : NULL;

@@ -182,24 +182,20 @@ static void protect_other_flags(struct segment_import *s)
             "too many flags use the changed segments to check them: use force=true");
 }
 
-enum err import_plan_segments(struct change_set *c, const struct kv *kv, struct arena *arena)
+enum err import_plan_segments(struct change_set *c, const struct kv *kv, struct span shared_key,
+                              struct arena *arena)
 {
-    /* The key of the shared segments sorts after those of all flags. */
-    if (c->n_faults || !c->n || !span_starts(c->items[c->n - 1].key, keys_prefix(KEYS_FLAGSET)))
-        return ERR_OK;
-    struct change file = c->items[--c->n];
     struct segment_import s = { .c = c, .arena = arena, .edited.world = c->world };
     s.given = jdoc_get(c->import->document, "$evaluators");
-    enum err e = config_authorize_read(c->world, file.key, SPAN_NONE);
+    enum err e = config_authorize_read(c->world, shared_key, SPAN_NONE);
     segment_scope_open(&s.scope, kv, c->environment, arena);
     buf_open(&s.shared, arena->alloc);
     for (uint32_t i = 0; i < s.given->n && e == ERR_OK && c->n_faults < CHANGE_ERRORS_MAX; i++)
         e = import_one(&s, &s.given->items[i]);
     if (e == ERR_OK && s.writes_shared) /* Only an admin may, so equal ones are not written. */
-        import_shared(&s, file.key);
+        import_shared(&s, shared_key);
     buf_close(&s.shared);
     if (e == ERR_OK && s.edited.n && !c->n_faults && !c->consent->forced)
         protect_other_flags(&s);
-    change_set_sort_by_key(c, arena);
     return e;
 }

@@ -33,8 +33,7 @@ void segment_scope_open(struct segment_scope *s, const struct kv *kv, struct spa
 struct effective_segment segment_scope_find(const struct segment_scope *s, struct span name);
 
 struct span import_pointer_of(const struct jdoc *v, struct arena *arena);
-/* Replaces the change that stands for the "$evaluators" of an imported file by changes of only the
- * segments that it names. Adds an error for each one that would change a flag outside the file,
- * unless the import is forced. The changes stay sorted. */
-enum err import_plan_segments(struct change_set *c, const struct kv *kv,
+/* Adds changes of only the segments that the "$evaluators" of an imported file name. Adds an error
+ * for each one that would change a flag outside the file, unless the import is forced. */
+enum err import_plan_segments(struct change_set *c, const struct kv *kv, struct span shared_key,
                               struct arena *arena) MUST_CHECK;

@@ -542,7 +542,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
             all.indirect = all.indirect || !v->direct;
             *change_set_add_item(&all.keys, arena) =
                 (struct change){ .key = impact_get_store_key_of_affected_value(v, arena) };
-            if (c->n <= CHANGES_MAX)
+            if (c->n <= TXN_CHANGES_MAX)
                 impact_find_changes_that_affect_value(v, c, replaced);
         }
         arena_reset(&scratch);
@@ -733,6 +733,17 @@ static struct guard_count *count_of(struct guard_counts *all, struct span enviro
                                                .flags = flags,
                                                .hide_name = true };
     return &all->items[all->n++];
+}
+
+void guard_counts_add(struct guard_counts *all, const struct guard_counts *more, struct arena *arena)
+{
+    for (const struct guard_count *x = more->items; x < more->items + more->n; x++) {
+        struct guard_count *c = count_of(all, x->environment, x->name, x->flags, arena);
+        c->percent_max = x->percent_max;
+        c->inherited = c->inherited || x->inherited;
+        c->hide_name = c->hide_name && x->hide_name;
+        c->deleted += x->deleted;
+    }
 }
 
 void guard_count_deletion(struct guard_counts *all, const struct guard_iterator *w, bool hide_name,

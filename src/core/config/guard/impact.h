@@ -13,7 +13,7 @@
 #include "core/rollout/rollout.h"
 
 enum {
-    /* limit on values examined per transaction, or per step of a batch */
+    /* limit on values examined per transaction, or per group of a large one */
     IMPACT_VALUES_MAX = 500000,
     /* work budget per analysis; resolving one byte of references costs 1 */
     IMPACT_WORK_MAX = 512 << 20,

@@ -380,7 +380,7 @@ static enum err check_way(struct raw_check *c, struct raw_write *w, const struct
     add_request(w, r);
     struct kv_txn txn = flatten(w), compares = { 0 };
     size_t n = txn.n_success;
-    bool small = n <= CHANGES_MAX, puts = false;
+    bool small = n <= TXN_CHANGES_MAX, puts = false;
     for (size_t i = 0; i < n; i++)
         puts |= txn.success[i].type == KV_OP_PUT;
     /* A mirror copies valid configs in parts, so their references are valid only at the end. */

@@ -237,8 +237,8 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
                                   struct arena *arena)
 {
     struct arena scratch;
-    /* Skip the analysis for a large batch, because it would block the event loop for too long. */
-    if (c->n > BATCH_INLINE_KEYS) {
+    /* Skip the analysis for a large change, because it would block the event loop for too long. */
+    if (c->n > CHANGE_INLINE_KEYS) {
         jsonw_put_bool(w, "reaches_truncated", true);
         return;
     }

@@ -16,20 +16,11 @@
  * refused instead of ending it. Writes therefore compare the key even without guards or schemas,
  * unless they only switch flags off.
  *
- * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
- * small one does so in its only transaction, and a large one (a batch) in the transaction that
- * starts it. So none of them commits unless the member that planned it has applied all earlier ones
- * (batch_overlaps_concurrent_bulk_write). */
+ * Imports, rollbacks, promotions and all large changes compare and put the key, even without guards
+ * or schemas. */
 #include "base/check.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/flagset.h"
-
-static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
-{
-    return (struct kv_compare){
-        .key = key, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = mod_revision
-    };
-}
 
 /* Returns a compare that fails if a key in the range is created or modified after the current
  * revision. The compare cannot detect a deletion. So any deletion that could invalidate a
@@ -83,14 +74,14 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
                 config_compare_no_puts(m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
     }
     for (size_t i = 0; i < seen->n; i++)
-        out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
+        out[n++] = mod_revision_equals(seen->items[i].key, seen->items[i].mod_revision);
     return n;
 }
 
 struct kv_compare config_build_fence_precondition(const struct kv *kv)
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
-    return key_unchanged(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
+    return mod_revision_equals(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
 }
 
 void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
@@ -103,19 +94,13 @@ void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *
     txn->compares = all;
 }
 
-static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *arena)
+void config_txn_add_fence(struct kv_txn *txn, struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
     memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
     ops[txn->n_success++] =
-        (struct kv_op){ .type = KV_OP_PUT,
-                        .put = { .key = keys_prefix(KEYS_FENCE), .type = (uint8_t)type } };
+        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
     txn->success = ops;
-}
-
-void config_txn_add_fence(struct kv_txn *txn, struct arena *arena)
-{
-    append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
 
 static size_t add_compares(const struct impact *m, struct kv_compare *out, size_t capacity,
@@ -130,7 +115,7 @@ size_t impact_build_compares(const struct impact *m, struct kv_txn *txn, struct 
                              size_t capacity, struct arena *arena)
 {
     if (m->structural)
-        append_put(txn, KV_BYTES, arena);
+        config_txn_add_fence(txn, arena);
     return add_compares(m, out, capacity, arena);
 }
 

@@ -1,0 +1,46 @@
+/* Decides whether history has touched what a transaction was planned from. */
+#include "base/crc.h"
+#include "base/map.h"
+#include "core/machine/machine.h"
+
+enum { PAGE_VERSIONS = 256 };
+
+uint32_t basis_hash(struct span key)
+{
+    return crc32c(0, key.data, key.len);
+}
+
+static bool is_in_ranges(const struct request_basis *b, struct span key)
+{
+    size_t low = 0, high = b->n_ranges;
+    while (low < high) {
+        size_t mid = low + (high - low) / 2;
+        if (span_compare(b->ranges[mid].key, key) <= 0)
+            low = mid + 1;
+        else
+            high = mid;
+    }
+    struct span end = low ? b->ranges[low - 1].range_end : SPAN_NONE;
+    return span_equal(end, SPAN("\0")) || span_compare(key, end) < 0;
+}
+
+bool basis_holds(const struct kv *kv, const struct request_basis *basis, struct arena *arena)
+{
+    const struct kv_version *page[PAGE_VERSIONS];
+    struct kv_cursor cursor = { .revision = basis->revision + 1 };
+    struct span hashes = basis->hashes;
+    struct map written;
+    uint32_t hash;
+    /* Members free compacted history at different times, so none of it may be consulted. */
+    bool holds = kv_compact_revision(kv) <= basis->revision && basis->revision <= kv_revision(kv);
+    map_open(&written, arena->alloc);
+    for (size_t n; holds && (n = kv_past(kv, &cursor, page, PAGE_VERSIONS)) > 0;)
+        for (size_t i = 0; i < n && holds; i++) {
+            map_set(&written, basis_hash(kv_key(page[i])), &written);
+            holds = !is_in_ranges(basis, kv_key(page[i]));
+        }
+    while (holds && written.n && span_u32(&hashes, &hash))
+        holds = !map_get(&written, hash);
+    map_close(&written);
+    return holds;
+}
