@@ -185,7 +185,7 @@ void machine_follow_groups(struct machine *m, const struct command *c, bool shar
     bool of_user = r->type > REQUEST_USER_ADD && r->type <= REQUEST_USER_REVOKE;
     if (m->level < MACHINE_LEVEL_0_4 || !(r->goal || of_user || r->type == REQUEST_ROLE_DELETE))
         return;
-    struct region_write_info about = { c->now_ms, r->author, SPAN_NONE };
+    struct region_write_info about = { .time_ms = c->now_ms, .author = r->author };
     struct follower f = { .machine = m, .about = shared ? &about : NULL };
     arena_open(&f.arena, m->alloc);
     if (r->type == REQUEST_ROLE_DELETE)
@@ -237,7 +237,7 @@ void machine_follow_projects(struct machine *m, const struct command *c,
     auth_source_changed(m->auth);
     if (c->request.type == REQUEST_REGION) /* The region that wrote a record sends its roles too. */
         return;
-    struct region_write_info about = { c->now_ms, c->request.author, SPAN_NONE };
+    struct region_write_info about = { .time_ms = c->now_ms, .author = c->request.author };
     struct follower f = { .machine = m, .about = shared ? &about : NULL };
     arena_open(&f.arena, m->alloc);
     for (size_t i = 0; i < n; i++) {

@@ -2,6 +2,9 @@
 #include "core/machine/shared.h"
 #include "core/region/table/table.h"
 
+_Static_assert(2 * CHANGE_OPS_MAX + CHANGES_MAX <= REGION_CHANGE_OPS_MAX,
+               "a record holds a change, an undo marker for each key, and a stop for each flag");
+
 static struct region_features features_of(unsigned level)
 {
     return (struct region_features){
@@ -27,6 +30,7 @@ static struct region_features features_of(unsigned level)
         .keeps_superseded_home_moves = level >= MACHINE_LEVEL_HOME_UNDO,
         .stops = level >= MACHINE_LEVEL_0_4,
         .whole_switch = level >= MACHINE_LEVEL_0_5,
+        .undoes_once = level >= MACHINE_LEVEL_0_5,
     };
 }
 
@@ -106,6 +110,7 @@ enum err machine_check_region_allows(const struct machine *m, const struct reque
     else
         return ERR_OK;
     out->by_server = r->auth_revision == REQUEST_BY_NODE;
+    out->is_change = r->basis != NULL;
     region_check_kv_op(m->region, &op, out);
     if (!out->err)
         out->err = check_record_size(m, r, out);
@@ -143,7 +148,8 @@ void machine_replicate_changes_to_regions(struct machine *m, const struct comman
 {
     const struct request *r = &c->request;
     struct region_write_info about = { c->now_ms, r->author,
-                                       span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0) };
+                                       span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0),
+                                       r->basis != NULL };
     struct auth_names users = { 0 };
     if (r->type == REQUEST_ROLE_DELETE) /* deleting a role also changes its users */
         auth_users(m->auth, arena, &users);

@@ -146,4 +146,7 @@ struct region_features {
     bool stops;
     /* From cluster version 33 on, a stop keeps both fields of a flag's switch (stop.c). */
     bool whole_switch;
+    /* From cluster version 33 on, a stop is enforced once for all the undo markers of its job that
+     * arrive together, because a publication can leave tens of thousands. */
+    bool undoes_once;
 };

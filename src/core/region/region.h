@@ -91,7 +91,10 @@ enum region_op_kind {
 };
 
 enum {
-    REGION_OPS_MAX = 10000,
+    REGION_OPS_MAX = 10000, /* of a write, unless it is a planned change */
+    /* The record of a planned change has room for all its operations and their markers. It can be
+     * applied only from cluster version 33 on; below, a region catches up by anti-entropy. */
+    REGION_CHANGE_OPS_MAX = 1 << 17,
     /* A user can delete this many shared keys per minute without having to confirm a mass
      * deletion. */
     REGION_DELETIONS_FREE = 1000,
@@ -437,4 +440,10 @@ struct region_verdict {
      * counted in `deletions` then exclude AppRole secret IDs and the records of revoked tokens.
      * Otherwise the limit on mass deletion could block a login or a logout. */
     bool by_server;
+    bool is_change; /* An input too: true if the write is a planned change (request_basis). */
 };
+
+static inline size_t region_ops_max(bool is_change)
+{
+    return is_change ? REGION_CHANGE_OPS_MAX : REGION_OPS_MAX;
+}

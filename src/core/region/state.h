@@ -59,6 +59,7 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
 struct region_write_info {
     int64_t time_ms;
     struct span author, request;
+    bool is_change; /* see region_verdict */
 };
 /* Starts a write to the group's shared keys. Call after kv_begin. */
 void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group);

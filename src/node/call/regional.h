@@ -56,9 +56,6 @@ struct regional_hooks {
     /* Like catch_up, for a login whose credential may not have been replicated yet. It waits only
      * briefly, and calls go_on even if the home region is unavailable. */
     bool (*catch_up_for_login)(struct call *call, void (*go_on)(struct call *call));
-    /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
-     * deletion. */
-    bool (*deletes)(struct call *call, size_t count);
     /* Returns how many deletions of shared keys the caller has confirmed. The number comes from the
      * query parameter confirm_deletions or, if that is absent, from the equivalent header. */
     int64_t (*confirmed_deletions)(const struct call *call);

@@ -16,6 +16,7 @@ enum {
     /* Most records proposed but not yet applied, to leave capacity for clients. */
     LOGGED_MAX = 4096,
     LOGGED_BYTES_MAX = 8 << 20,
+    LARGE_RECORD_BYTES = 64 << 10,
     RECORD_OVERHEAD_BYTES = 256, /* memory of an applied record, in addition to its encoded size */
 };
 
@@ -50,6 +51,7 @@ struct replication_receiver {
      * stream. Depending on the alarm, it is the record's unknown operation kind, its epoch or its
      * timestamp. */
     uint64_t trouble_number;
+    int64_t retry_ms; /* A large record that has to wait is not decoded again until then. */
 };
 
 static struct replication_receiver *find_receiver(const struct replication *r, uint32_t group,
@@ -385,6 +387,12 @@ static void find_emergencies(struct replication *r, struct replication_receiver 
     in->examined = in->received;
 }
 
+/* Below cluster version 33, some members may be unable to decode the record of a large change. */
+static bool all_members_can_apply(const struct replication *r, const struct region_record *rec)
+{
+    return rec->n_ops <= region_ops_max(machine_supports(&r->n->machine, FEATURE_0_5));
+}
+
 static bool propose_next(struct replication *r, struct replication_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
@@ -392,9 +400,13 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
                                 .origin = in->origin };
     struct span rest = queued(in);
     struct region_record rec;
+    if (region_now_ms(r) < in->retry_ms)
+        return false;
     in->trouble = TROUBLE_NONE;
-    if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
-        /* The next record is damaged. Fall back to anti-entropy, which compares data with the
+    bool is_readable = read_queued_record(r, &rest, &c, &rec);
+    in->retry_ms = c.bytes.len > LARGE_RECORD_BYTES ? region_now_ms(r) + TICK_MS : 0;
+    if (!is_readable || rec.number != in->logged + 1 || !all_members_can_apply(r, &rec)) {
+        /* The next record is of no use. Fall back to anti-entropy, which compares data with the
          * source region and does not need the record. */
         if (in->source)
             region_sync_mark_peer_log_unavailable(r->sync, in->source->name, in->group);
@@ -411,6 +423,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
     CHECK(in->logged < in->received);
     in->head = in->queue.len - rest.len;
     in->logged++;
+    in->retry_ms = 0;
     return true;
 }
 

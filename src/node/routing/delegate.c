@@ -228,7 +228,9 @@ bool routing_try_delegate(struct call *call, const struct request *r)
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     bool logs_out = is_logout_in_drained_region(call->node, r);
-    if (place.may != REGION_ELSEWHERE || !(splits || makes_user || logs_out) || call->from->relayed)
+    /* A basis names a revision of this region, so only the client's request can be forwarded. */
+    if (place.may != REGION_ELSEWHERE || !(splits || makes_user || logs_out) ||
+        call->from->relayed || r->basis)
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
     struct request remote = splits ? split_txn(call, *r, true) : *r;
@@ -346,7 +348,8 @@ void routing_run_delegated(struct call *call, enum err refusal)
     write_turn_on_retried_write_received(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
-    if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))
+    if (e == ERR_OK &&
+        (r.basis || (r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))))
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK && r.type == REQUEST_TXN)
         seal_by_revision(call, &r.txn);

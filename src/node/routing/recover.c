@@ -11,6 +11,7 @@
 
 /* How long a region that is away gets to reconnect before it is left out. */
 enum { RECONNECT_MS = 10000 };
+enum { SMALL_DRAFT_CHANGES = 100 };
 
 static struct recovery *recovery_of(const struct routing_call_state *x)
 {
@@ -174,8 +175,9 @@ static void on_proposed(struct routing_call_state *x)
     for (size_t i = 0; i < r->n_batch; i++)
         if (forward_step_succeeded(x) || repeated)
             r->batch[i]->fate = RECOVER_DRAFTED;
-        else if (r->n_batch > 1)
-            r->batch[i]->alone = true; /* so that one invalid value does not hold the others back */
+        else if (r->n_batch > 1) /* One invalid value must not hold the others back. */
+            r->batch[i]->draft_changes_max =
+                r->n_batch > SMALL_DRAFT_CHANGES ? SMALL_DRAFT_CHANGES : 1;
         else
             recovery_leave_key(r, r->batch[i], jdoc_get_text(answer_of(x), "detail"));
     propose_next(x->call, r);

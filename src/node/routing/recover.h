@@ -3,8 +3,6 @@
 #include "node/routing/routing_int.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { RECOVERY_DRAFT_CHANGES_MAX = 100 };
-
 /* What becomes of a conflict. All but RECOVER_LEAVE end with its deletion. */
 enum lost_write_fate {
     RECOVER_LEAVE,   /* it needs an operator's decision */
@@ -25,7 +23,7 @@ struct lost_write {
     const struct lost_write *reason_of; /* if it is such a message: the write that it explains */
     bool in_effect;                     /* some region lists it so */
     const char *dropped_as;             /* why a user's write is dropped */
-    bool alone;                         /* it gets a draft of its own */
+    size_t draft_changes_max;           /* It shrinks each time a draft with it is refused. */
     struct span refusal;                /* why it could not be drafted or added */
 };
 
@@ -46,7 +44,8 @@ struct recovery {
     const struct conflict_page *pages;
     struct lost_write *writes; /* oldest first */
     size_t n_writes;
-    struct lost_write *batch[RECOVERY_DRAFT_CHANGES_MAX]; /* those of the draft being proposed */
+    struct lost_write **by_key; /* the same, sorted by key */
+    struct lost_write **batch;  /* those of the draft being proposed */
     size_t n_batch;
     const struct jdoc **drafts; /* the responses to the proposals */
     size_t n_drafts;

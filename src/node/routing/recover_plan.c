@@ -44,6 +44,30 @@ static int compare_keys(const void *a, const void *b)
     return order ? order : compare_ids(a, b);
 }
 
+static int compare_pointed_keys(const void *a, const void *b)
+{
+    return compare_keys(*(struct lost_write *const *)a, *(struct lost_write *const *)b);
+}
+
+/* Returns the position in r->by_key of the key's first write, or of a later key's. */
+static size_t seek_key(const struct recovery *r, struct span key)
+{
+    size_t low = 0, high = r->n_writes;
+    while (low < high) {
+        size_t mid = low + (high - low) / 2;
+        if (span_compare(r->by_key[mid]->key, key) < 0)
+            low = mid + 1;
+        else
+            high = mid;
+    }
+    return low;
+}
+
+static bool has_key_at(const struct recovery *r, size_t at, struct span key)
+{
+    return at < r->n_writes && span_equal(r->by_key[at]->key, key);
+}
+
 /* Leaves r->writes sorted by key, and then by age. */
 static void merge_pages(struct recovery *r, struct arena *arena)
 {
@@ -52,6 +76,8 @@ static void merge_pages(struct recovery *r, struct arena *arena)
         n += p->items->n;
     r->writes = ARENA_ARRAY(arena, struct lost_write, n + 1);
     r->drafts = ARENA_ARRAY(arena, const struct jdoc *, n + 1);
+    r->by_key = ARENA_ARRAY(arena, struct lost_write *, n + 1);
+    r->batch = ARENA_ARRAY(arena, struct lost_write *, n + 1);
     n = 0;
     for (const struct conflict_page *p = r->pages; p; p = p->next)
         for (uint32_t i = 0; i < p->items->n; i++)
@@ -163,12 +189,13 @@ static void mark_drafted(struct recovery *r, const struct draft *d, struct arena
 {
     struct change_set *c = ARENA_NEW(arena, struct change_set);
     draft_parse_changes(c, d, arena);
-    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
-        for (size_t i = 0; w->fate == RECOVER_DRAFT && i < c->n && i < d->changes->n; i++)
-            if (span_equal(c->items[i].key, w->key) &&
-                kv_updated_ms(d->record) >= written_ms(w, arena) &&
+    for (size_t i = 0; i < c->n && i < d->changes->n; i++)
+        for (size_t at = seek_key(r, c->items[i].key); has_key_at(r, at, c->items[i].key); at++) {
+            struct lost_write *w = r->by_key[at];
+            if (w->fate == RECOVER_DRAFT && kv_updated_ms(d->record) >= written_ms(w, arena) &&
                 is_same_json(jdoc_get(&d->changes->items[i], "value"), w->value))
                 w->fate = RECOVER_DRAFTED;
+        }
 }
 
 static void mark_all_drafted(struct recovery *r, const struct kv *kv, struct arena *arena)
@@ -197,10 +224,8 @@ static bool in_same_transaction(const struct lost_write *a, const struct lost_wr
            span_starts(b->id, span_of(a->id.data, a->id.len - HASH_DIGITS));
 }
 
-/* If `log` is the change log message of a lost config or flag, it shares the fate of that write.
- * `first` is the first conflict of its transaction. */
-static void attach_reason(const struct recovery *r, struct lost_write *log,
-                          struct lost_write *first, struct arena *arena)
+/* If `log` is the change log message of a lost config or flag, it shares the fate of that write. */
+static void attach_reason(const struct recovery *r, struct lost_write *log, struct arena *arena)
 {
     struct span text = jdoc_get_text(log->conflict, "value");
     if (!span_starts(log->key, keys_prefix(KEYS_LOG)) ||
@@ -208,13 +233,14 @@ static void attach_reason(const struct recovery *r, struct lost_write *log,
         return;
     struct span key =
         ARENA_JOIN(arena, KEYS_RESERVED, span_from(log->key, keys_prefix(KEYS_LOG).len));
-    for (struct lost_write *w = first; w < r->writes + r->n_writes && in_same_transaction(w, log);
-         w++)
-        if (w->fate != RECOVER_LEAVE && span_equal(w->key, key)) {
+    for (size_t at = seek_key(r, key); has_key_at(r, at, key); at++) {
+        struct lost_write *w = r->by_key[at];
+        if (w->fate != RECOVER_LEAVE && in_same_transaction(w, log)) {
             w->reason = text;
             log->reason_of = w;
             log->fate = RECOVER_DROP;
         }
+    }
 }
 
 void recovery_plan(struct recovery *r, const struct machine *m, struct arena *arena)
@@ -223,12 +249,13 @@ void recovery_plan(struct recovery *r, const struct machine *m, struct arena *ar
     for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++) {
         w->value = value_to_offer(w, m->kv, arena);
         w->fate = fate_of(r, m, w);
+        w->draft_changes_max = DRAFT_CHANGES_MAX;
+        r->by_key[w - r->writes] = w;
     }
     qsort(r->writes, r->n_writes, sizeof(*r->writes), compare_ids);
-    for (struct lost_write *w = r->writes, *first = w; w < r->writes + r->n_writes; w++) {
-        first = in_same_transaction(first, w) ? first : w;
-        attach_reason(r, w, first, arena);
-    }
+    qsort(r->by_key, r->n_writes, sizeof(struct lost_write *), compare_pointed_keys);
+    for (struct lost_write *w = r->writes; w < r->writes + r->n_writes; w++)
+        attach_reason(r, w, arena);
     if (r->n_writes)
         mark_all_drafted(r, m->kv, arena);
 }
@@ -250,7 +277,8 @@ void recovery_leave_key(struct recovery *r, struct lost_write *refused, struct s
 /* A draft has what one author wrote in one region and environment, for one reason. */
 static bool belong_together(const struct lost_write *a, const struct lost_write *b)
 {
-    return !a->alone && !b->alone && span_equal(loser(a, "region"), loser(b, "region")) &&
+    return a->draft_changes_max == b->draft_changes_max &&
+           span_equal(loser(a, "region"), loser(b, "region")) &&
            span_equal(loser(a, "author"), loser(b, "author")) && span_equal(a->reason, b->reason) &&
            span_equal(change_subject_of(a->key).environment, change_subject_of(b->key).environment);
 }
@@ -279,7 +307,7 @@ struct span recovery_next_draft(struct recovery *r, struct arena *arena, const c
     struct jsonw w;
     r->n_batch = 0;
     for (struct lost_write *x = r->writes; x < r->writes + r->n_writes; x++)
-        if (x->fate == RECOVER_DRAFT && r->n_batch < RECOVERY_DRAFT_CHANGES_MAX &&
+        if (x->fate == RECOVER_DRAFT && r->n_batch < x->draft_changes_max &&
             (!r->n_batch || belong_together(r->batch[0], x)))
             r->batch[r->n_batch++] = x;
     if (!r->n_batch)

@@ -101,10 +101,23 @@ static void run_here(struct routing_call_state *x)
         x->go_on(x->call);
 }
 
-static bool is_long_request(const struct call *call)
+static const struct change_set *change_of(const struct call *call)
 {
-    return call->rest && call->rest->change &&
-           (call->rest->change->import || call->rest->change->gathers);
+    return call->rest ? call->rest->change : NULL;
+}
+
+/* True if the call has written the first parts of a change. Its errors must then say so, and it
+ * cannot start again in another region. */
+static bool has_written_part(const struct call *call)
+{
+    return change_of(call) && change_of(call)->earlier.changed;
+}
+
+/* Only the home knows how many changes a draft has. */
+static int64_t forward_timeout_ms(const struct call *call)
+{
+    const struct change_set *c = change_of(call);
+    return c && (c->gathers || c->draft) ? FORWARD_LONG_MS : FORWARD_MS;
 }
 
 static void on_home_response(struct routing_call_state *x);
@@ -119,7 +132,7 @@ static void forward_again(struct routing_call_state *x)
     if (is_stopping(x))
         forward_send_response_to_client(x);
     else
-        forward_call_to_region(x, x->target, FORWARD_MS, on_home_response);
+        forward_call_to_region(x, x->target, forward_timeout_ms(x->call), on_home_response);
 }
 
 /* Schedules one retry of a forwarded write that the home region refused with ERR_ROUTE_NOWHERE, and
@@ -132,7 +145,7 @@ static bool retry_after_catalog_is_published(struct routing_call_state *x)
 {
     enum { PUBLISHED_MS = 1500 };
     if (!x->answer || x->answer->problem != ERR_ROUTE_NOWHERE || x->awaited_catalog || x->hops ||
-        is_long_request(x->call) || (x->call->rest && x->call->rest->route == ROUTE_BATCH))
+        (x->call->rest && x->call->rest->route == ROUTE_BATCH))
         return false;
     x->awaited_catalog = true;
     routing_wait_until(x, is_stopping, PUBLISHED_MS, forward_again);
@@ -230,7 +243,7 @@ static void route(struct routing_call_state *x)
     else if (lease_for(x) != REGION_LEASE_HELD)
         on_fenced(x);
     else if (!x->go_on || forwards)
-        forward_home(x, place.home, is_long_request(call) ? FORWARD_LONG_MS : FORWARD_MS);
+        forward_home(x, place.home, forward_timeout_ms(call));
     else
         routing_wait_until(x, session_can_skip_wait_for_replication, SESSION_WAIT_MS, run_here);
 }
@@ -563,7 +576,7 @@ static bool on_message(struct call *call, struct request *r, struct span bytes)
  * error or the call cannot be forwarded. */
 static bool on_home_moved(struct call *call, enum err e)
 {
-    if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
+    if ((e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING) || has_written_part(call))
         return false;
     if (call_vault(call))
         return routing_can_delegate(call) && routing_retry_write_after_home_move(call);
@@ -644,13 +657,29 @@ static bool prepares_keys(const struct call *call, const struct request *r)
 }
 
 /* Attaches the call's request id to the write `r`, unless an earlier write of this call was already
- * applied with that id. */
+ * applied with that id.
+ *
+ * Of a change in parts, only the last carries the id, so that a retry can finish the change. The
+ * earlier writes of a planned change are such parts or have failed, so a known id is a retry's. */
 static void attach_request_id(struct routing_call_state *x, const struct machine *m,
                               struct request *r)
 {
-    if (x->has_id && !(x->proposed && region_find_revision_by_request_id(m->region, x->id)))
+    const struct change_set *c = change_of(x->call);
+    if (x->has_id &&
+        (c && c->planner ? !c->n_left
+                         : !(x->proposed && region_find_revision_by_request_id(m->region, x->id))))
         r->id = x->id;
     x->proposed = true;
+}
+
+/* The first part of a change must pass the limit on mass deletion for all parts. */
+static size_t count_deletions_in_later_parts(const struct call *call, const struct request *r)
+{
+    const struct change_set *c = change_of(call);
+    /* The write by which a change takes its turn has nothing but the fence. */
+    if (!c || !c->n_left || r->txn.n_success <= 1)
+        return 0;
+    return change_set_count(c, c->n).removed - change_set_count(c, c->n - c->n_left).removed;
 }
 
 static bool on_propose_shared(struct call *call, struct request *r)
@@ -663,6 +692,11 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
+    if (has_written_part(call)) { /* If the state machine refuses it, the error tells the rest. */
+        attach_request_id(x, m, r);
+        return false;
+    }
+    v.deletions += count_deletions_in_later_parts(call, r);
     session_record_access_to_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* The write is unauthorized, so skip the checks below and let the state machine deny it.
@@ -697,17 +731,6 @@ static bool on_propose(struct call *call, struct request *r)
     return overrides ? on_propose_override(call, r) : on_propose_shared(call, r);
 }
 
-static bool reject_mass_deletion(struct call *call, size_t count)
-{
-    struct region_verdict v = {
-        .group = region_get_key_placement(call->node->machine.regions, HOME_KEY).group,
-        .deletions = count
-    };
-    struct request who = { .type = REQUEST_TXN };
-    return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !mass_delete_enforce_limit_for_call(routing_get_call_state(call), who.author, &v);
-}
-
 const struct regional_hooks federation_hooks = {
     .head = on_head,
     .rest = on_rest_request,
@@ -718,7 +741,6 @@ const struct regional_hooks federation_hooks = {
     .push_token = session_config_token,
     .propose = on_propose,
     .moved = on_home_moved,
-    .deletes = reject_mass_deletion,
     .confirmed_deletions = mass_delete_get_confirmed_key_count,
     .delegate = routing_try_delegate,
     .catch_up = routing_defer_until_caught_up_with_home,

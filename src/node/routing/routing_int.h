@@ -12,7 +12,7 @@ enum {
     SESSION_WAIT_MS = 2000,
     MOVE_WAIT_MS = 4000,      /* how long to wait while a key's home region is moving */
     FORWARD_MS = 15000,       /* timeout of a request forwarded to the home region */
-    FORWARD_LONG_MS = 600000, /* timeout of a forwarded import or rollback */
+    FORWARD_LONG_MS = 600000, /* the same for a change that may be large */
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
     /* Maximum number of calls in each of three states, counted separately: waiting for replication,

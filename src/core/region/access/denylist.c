@@ -65,7 +65,7 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
         region_store_replicated_entry(s, AUTH_GROUP, e);
         region_write_replication_record(
             s, AUTH_GROUP, e->hlc, &op, 1,
-            &(struct region_write_info){ e->time_ms, e->author, SPAN_NONE });
+            &(struct region_write_info){ .time_ms = e->time_ms, .author = e->author });
     }
     VEC_CLOSE(&d.entries, s->alloc);
 }

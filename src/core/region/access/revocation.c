@@ -26,6 +26,7 @@
 #include "core/region/access/mount_marker.h"
 #include "core/region/access/parent.h"
 #include "core/region/access/restriction.h"
+#include "core/region/typed/typed.h"
 
 /* Size limit for the revocation markers in one record. The first marker is always included. */
 enum { MARKER_BYTES_MAX = 256 << 10 };
@@ -266,6 +267,17 @@ void revocation_queue_markers(struct region_state *s, const struct region_entry 
     arena_close(&arena);
 }
 
+/* The markers of a planned change may use all the room that its operations leave. Otherwise the
+ * markers that undo a large publication would arrive later than its values. */
+static size_t marker_bytes_max(const struct region_op *ops, size_t n, bool is_change)
+{
+    size_t used = 0;
+    for (size_t i = 0; is_change && i < n; i++)
+        used += OP_OVERHEAD_BYTES + ops[i].put.key.len + ops[i].put.value.len;
+    return MARKER_BYTES_MAX +
+           (is_change && used < REGION_OPS_BYTES_MAX ? REGION_OPS_BYTES_MAX - used : 0);
+}
+
 /* Writes the replication record for a change to users, roles or credentials. Each revocation is
  * also sent as a special tombstone (a marker). Markers precede `ops`, so that the receiving region
  * has them when it resolves conflicts. Markers that do not fit follow in further records. */
@@ -281,10 +293,12 @@ void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc
                                   .time_ms = info.time_ms,
                                   .author = info.author };
         region_entry_set_stamp(s, AUTH_GROUP, hlc, &e);
-        for (size_t bytes = 0; next < s->markers.n && all.n + n < REGION_OPS_MAX; next++) {
+        size_t ops_max = region_ops_max(info.is_change);
+        size_t bytes_max = marker_bytes_max(ops, n, info.is_change);
+        for (size_t bytes = 0; next < s->markers.n && all.n + n < ops_max; next++) {
             e.key = s->markers.items[next];
-            bytes += e.key.len;
-            if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
+            bytes += e.key.len + (info.is_change ? OP_OVERHEAD_BYTES : 0);
+            if (bytes > bytes_max && all.n + n > 0)
                 break;
             non_kv_item_add(s, AUTH_GROUP, &e, region_entry_pack_stamp(s, AUTH_GROUP, &e));
             VEC_PUSH(&all, s->alloc, region_build_replication_op_for_entry(&e));
@@ -437,8 +451,9 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
     region_entry_set_stamp(s, AUTH_GROUP, region_next_hlc(s), &e);
     region_store_replicated_entry(s, AUTH_GROUP, &e);
     struct region_op op = region_build_replication_op_for_entry(&e);
-    region_write_replication_record(s, AUTH_GROUP, e.hlc, &op, 1,
-                                    &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    region_write_replication_record(
+        s, AUTH_GROUP, e.hlc, &op, 1,
+        &(struct region_write_info){ .time_ms = e.time_ms, .author = e.author });
 }
 
 /* Applies a revocation of access, recorded in `cause`, to the stored entry `lost`. Replaces `lost`
@@ -447,7 +462,7 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
 void marker_overwrite(struct region_state *s, const struct region_entry *lost,
                       struct region_entry *next, const struct region_entry *cause)
 {
-    struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
+    struct region_write_info about = { .time_ms = cause->time_ms, .author = cause->author };
     struct kv_counts counts = { lost->count, lost->version };
     if (lost->space == REGION_KEY)
         counts = kv_counts_next(counts, regions_get_key_version_range_index(s->table, lost->key));
@@ -735,6 +750,16 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     VEC_CLOSE(&users.list, s->alloc);
 }
 
+/* True if both markers undo keys of the same job. Enforcing the first has then covered `x`. */
+static bool undoes_same_job(const struct region_state *s, const struct non_kv_item *previous,
+                            const struct non_kv_item *x)
+{
+    struct marker a, b;
+    return s->features.undoes_once && previous && x && marker_read(previous, &a) &&
+           marker_read(x, &b) && a.grant == GRANT_UNDO && b.grant == GRANT_UNDO &&
+           stop_is_tracked(s, a.space, a.key) && span_equal(a.key, b.key);
+}
+
 /* True if this region enforces revocations, by rewriting the entries that still grant revoked
  * access. That is the job of the home region of confman's own keys, such as users and roles. It
  * enforces them even while it is drained, because no other region is allowed to write those
@@ -814,10 +839,15 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
         version_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
         version_vector_set(&before, s->alloc, origin, r->number - 1);
     }
-    for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++)
-        if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
-            enforce_marker(s, non_kv_item_find(s, REGION_KEY, op->put.key),
-                           before.n ? &before : NULL);
+    const struct non_kv_item *previous = NULL;
+    for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
+        if (op->kind != REGION_OP_DELETE || !region_is_revocation_marker(op->put.key))
+            continue;
+        const struct non_kv_item *x = non_kv_item_find(s, REGION_KEY, op->put.key);
+        if (!undoes_same_job(s, previous, x))
+            enforce_marker(s, x, before.n ? &before : NULL);
+        previous = x;
+    }
     version_vector_close(&before, s->alloc);
 }
 
@@ -883,7 +913,7 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
             continue;
         region_replicate_user_and_role_changes(
             s, region_next_hlc(s), NULL, 0,
-            &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+            &(struct region_write_info){ .time_ms = e.time_ms, .author = e.author });
     }
 }
 
@@ -894,14 +924,17 @@ void revocation_enforce_and_resend(struct region_state *s, const struct version_
         region_is_replication_paused(s, AUTH_GROUP))
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
+    struct non_kv_item *const *all = markers.list.items;
     /* A resent marker no longer shows what its writer knew, so stops come first. */
     struct marker m;
     for (size_t i = 0; i < markers.list.n; i++)
-        if (marker_read(markers.list.items[i], &m) && stop_is_tracked(s, m.space, m.key))
+        if (marker_read(all[i], &m) && stop_is_tracked(s, m.space, m.key) &&
+            !(i && undoes_same_job(s, all[i - 1], all[i])))
             stop_enforce(s, m.key, before);
     reissue_markers(s, &markers);
     denylist_resend(s);
     for (size_t i = 0; revocation_is_enforced_by_local_region(s) && i < markers.list.n; i++)
-        enforce_marker(s, markers.list.items[i], before);
+        if (!(i && undoes_same_job(s, all[i - 1], all[i])))
+            enforce_marker(s, all[i], before);
     VEC_CLOSE(&markers.list, s->alloc);
 }

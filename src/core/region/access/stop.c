@@ -62,7 +62,7 @@ static enum phase phase_of(struct span key, struct span value, struct arena *are
     for (size_t i = 0; i < sizeof(states) / sizeof(*states); i++)
         if (span_is(jdoc_get_text(state, "state"), states[i].name))
             return states[i].phase;
-    /* A large draft is published in many transactions, which cannot be undone as one. */
+    /* Below cluster version 33, a large draft was published in many transactions. */
     return jdoc_get(state, "batch") ? IN_BATCH : RUNNING;
 }
 

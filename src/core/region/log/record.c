@@ -74,7 +74,7 @@ static void write_op(const struct region_op *op, struct buf *out)
 
 void region_record_encode(const struct region_record *r, struct buf *out)
 {
-    CHECK(r->number > 0 && r->n_ops <= REGION_OPS_MAX);
+    CHECK(r->number > 0 && r->n_ops <= REGION_CHANGE_OPS_MAX);
     CHECK(!r->request.len || r->request.len == REGION_REQUEST_BYTES);
     buf_varint(out, r->number);
     buf_varint(out, r->epoch);
@@ -190,7 +190,7 @@ static bool read_ops(struct span *in, struct arena *arena, struct region_record 
 {
     enum { OP_MIN = 2 };
     uint64_t n;
-    if (!region_read_varint(in, &n) || n > REGION_OPS_MAX || n > in->len / OP_MIN)
+    if (!region_read_varint(in, &n) || n > REGION_CHANGE_OPS_MAX || n > in->len / OP_MIN)
         return false;
     struct region_op *ops = ARENA_ARRAY(arena, struct region_op, n);
     for (size_t i = 0; i < n; i++) {

@@ -263,6 +263,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
     region_entry_set_stamp(s, group, e.hlc, &e);
     struct region_op op = region_build_replication_op_for_entry(&e);
     region_store_replicated_entry(s, group, &e);
-    region_write_replication_record(s, group, e.hlc, &op, 1,
-                                    &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
+    region_write_replication_record(
+        s, group, e.hlc, &op, 1,
+        &(struct region_write_info){ .time_ms = e.time_ms, .author = e.author });
 }

@@ -68,7 +68,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
     out->bytes += OP_OVERHEAD_BYTES + key.len;
-    if (++j->out->ops > REGION_OPS_MAX)
+    if (++j->out->ops > region_ops_max(out->is_change))
         refuse(j, ERR_REGION_MANY, out->key);
     return true;
 }

@@ -289,7 +289,7 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
     t->next = s->plans;
     s->plans = t;
     crdt_compute_merged_value(s, t, put);
-    return v->ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
+    return v->ops > region_ops_max(v->is_change) ? ERR_REGION_MANY : ERR_OK;
 }
 
 enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_txn *txn,
