@@ -4,6 +4,24 @@
 #include "core/config/check_int.h"
 #include "core/config/project.h"
 
+static struct span written_key(const struct kv_op *op)
+{
+    return op->type == KV_OP_PUT ? op->put.key : op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
+}
+
+/* Counts the new keys below the prefix that the transaction creates, and that sort before `key`. */
+static size_t count_created(const struct validator *c, struct span prefix, struct span key)
+{
+    const struct kv_txn *txn = c->impact.txn;
+    size_t n = 0, end = txn->n_success > KV_OPS_MAX ? config_txn_seek(txn, key) : txn->n_success;
+    for (size_t i = config_txn_seek(txn, prefix); i < end; i++) {
+        struct span other = written_key(&txn->success[i]);
+        n += txn->success[i].type == KV_OP_PUT && span_starts(other, prefix) &&
+             span_compare(other, key) < 0 && !kv_get(c->kv, other, 0);
+    }
+    return n;
+}
+
 static void check_name_and_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
     const char *why = rule_name_error(span_from(key, keys_prefix(rules).len));
@@ -11,9 +29,22 @@ static void check_name_and_count(struct validator *c, enum keys_prefix_id rules,
         add_error(c, rules == KEYS_GUARD ? ERR_GUARD_INVALID : ERR_SCHEMA_INVALID,
                   &(struct config_error){ .message = span_text(why) });
     struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
-    if (!kv_get(c->kv, key, 0) &&
-        config_count_schemas_or_guards(c->kv, rules, c->scratch) >= RULES_MAX)
+    if (!kv_get(c->kv, key, 0) && (size_t)config_count_schemas_or_guards(c->kv, rules, c->scratch) +
+                                          count_created(c, keys_prefix(rules), key) >=
+                                      RULES_MAX)
         add_error(c, ERR_RULES_TOO_MANY, &f);
+}
+
+/* A project's schemas have names that begin with its own and a slash or a dot. */
+static bool exceeds_share_of_project(struct validator *c, struct span key)
+{
+    struct span root = keys_prefix(KEYS_SCHEMA);
+    struct span own = ARENA_JOIN(c->scratch, root, project_name_of(span_from(key, root.len)));
+    if (own.len == root.len || kv_get(c->kv, key, 0))
+        return false;
+    size_t created = count_created(c, ARENA_JOIN(c->scratch, own, SPAN("/")), key) +
+                     count_created(c, ARENA_JOIN(c->scratch, own, SPAN(".")), key);
+    return project_schemas_are_used_up(c->kv, key, created, c->scratch);
 }
 
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put)
@@ -21,7 +52,7 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
     check_name_and_count(c, KEYS_SCHEMA, put->key);
-    if (project_schemas_are_used_up(c->kv, put->key, c->scratch))
+    if (exceeds_share_of_project(c, put->key))
         add_error(c, ERR_RULES_TOO_MANY,
                   &(struct config_error){
                       .message = SPAN(
@@ -35,11 +66,6 @@ void config_validate_schema_definition(struct validator *c, const struct kv_put 
     }
     c->errors->more = c->errors->more || report->more;
     c->err = c->err == ERR_OK ? e : c->err;
-}
-
-static struct span written_key(const struct kv_op *op)
-{
-    return op->type == KV_OP_PUT ? op->put.key : op->type == KV_OP_DELETE ? op->del.key : SPAN_NONE;
 }
 
 bool config_txn_writes_schemas(const struct kv_txn *txn)

@@ -370,7 +370,7 @@ enum {
     CHANGE_KEYS_SCAN_MAX = 10000,
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
-    CHANGE_SCHEMAS_MAX = 20, /* in one list of changes, because each has to be compiled */
+    CHANGE_SCHEMAS_MAX = 20, /* that are compiled at once; more are validated in steps */
     CHANGE_WARNING_MAX = 320,
 };
 
@@ -580,7 +580,7 @@ size_t change_append_kv_ops(const struct change_set *c, const struct change *cha
  * "confman/draft" (without the trailing slash) also suffices. */
 enum err draft_check_permission_to_propose(const struct change_set *c,
                                            struct span as_user) MUST_CHECK;
-/* True if the changes exceed TXN_CHANGES_MAX or CHANGE_BYTES_MAX. */
+/* True if the changes exceed TXN_CHANGES_MAX, CHANGE_BYTES_MAX or CHANGE_SCHEMAS_MAX. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 size_t change_set_txn_changes_max(const struct change_set *c);
 /* Counts the first n items, and the earlier parts. */

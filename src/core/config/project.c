@@ -248,7 +248,8 @@ static size_t count_below(const struct kv *kv, struct span prefix, struct arena 
     return (size_t)kv_count(kv, prefix, kv_prefix_end(prefix, arena));
 }
 
-bool project_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena)
+bool project_schemas_are_used_up(const struct kv *kv, struct span key, size_t created,
+                                 struct arena *arena)
 {
     struct span root = keys_prefix(KEYS_SCHEMA);
     struct project p;
@@ -256,5 +257,6 @@ bool project_schemas_are_used_up(const struct kv *kv, struct span key, struct ar
         return false;
     size_t own = count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN("/")), arena) +
                  count_below(kv, ARENA_JOIN(arena, root, p.name, SPAN(".")), arena);
-    return user_has_reached_fair_share(own, count_below(kv, root, arena), RULES_MAX);
+    return user_has_reached_fair_share(own + created, count_below(kv, root, arena) + created,
+                                       RULES_MAX);
 }

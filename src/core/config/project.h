@@ -42,7 +42,8 @@ const char *project_reference_error(const struct config_callbacks *world, const 
                                     const struct change *x, struct arena *arena);
 
 /* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX. */
-bool project_schemas_are_used_up(const struct kv *kv, struct span key, struct arena *arena);
+bool project_schemas_are_used_up(const struct kv *kv, struct span key, size_t created,
+                                 struct arena *arena);
 
 /* Warns if a write creates a name such as "shop/pay/workers", where "pay" is a project too. That is
  * what another team's name becomes when the command line takes it for a short name. */

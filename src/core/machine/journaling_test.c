@@ -140,7 +140,7 @@ TEST(machine_applies_a_transaction_and_its_goal_together)
     const struct kv_op put = { .type = KV_OP_PUT, .put.key = SPAN("k") };
     struct request txn = { .type = REQUEST_TXN,
                            .goal = &goal,
-                           .txn = { &compare, &put, NULL, 1, 1, 0, NULL } };
+                           .txn = { &compare, &put, NULL, 1, 1, 0 } };
     EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
     EXPECT(apply(&t, txn) == ERR_ROLE_NOT_FOUND && !kv_get(t.m.kv, SPAN("k"), 0));
     goal.n_roles = 0;

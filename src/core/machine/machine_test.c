@@ -723,7 +723,7 @@ TEST(machine_quotas_of_transactions)
     EXPECT(apply(&b, &r) == ERR_QUOTA_EXCEEDED);
     r.txn.n_success = 3;
     EXPECT(apply(&b, &r) == ERR_OK && used(&b, 0, 2, 4));
-    r.txn = (struct kv_txn){ &never, ops + 3, ops + 1, 1, 1, 1, NULL };
+    r.txn = (struct kv_txn){ &never, ops + 3, ops + 1, 1, 1, 1 };
     EXPECT(apply(&b, &r) == ERR_OK && used(&b, 0, 2, 4)); /* the branch taken puts nothing */
     EXPECT(bench_close(&b));
 }

@@ -264,7 +264,7 @@ TEST(permit_compares_of_the_seal)
     bench_open(&b);
     struct kv_compare same = { .key = SPAN("confman/seal/secret"), .target = KV_IF_MOD };
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = SPAN("w1") } };
-    struct request txn = { .type = REQUEST_TXN, .txn = { &same, &put, NULL, 1, 1, 0, NULL } };
+    struct request txn = { .type = REQUEST_TXN, .txn = { &same, &put, NULL, 1, 1, 0 } };
     EXPECT(permits(&b, &txn, "alice") == ERR_OK);
     txn.plain = true; /* a client's own question tells it which namespaces there are */
     EXPECT(permits(&b, &txn, "alice") == DENIED && permits(&b, &txn, "root") == ERR_OK);

@@ -45,7 +45,7 @@ void txn_delete(struct txn *t, struct span key, struct span range_end)
 struct request txn_to_request(const struct txn *t, bool as_system)
 {
     struct request r = { .type = REQUEST_TXN,
-                         .txn = { t->compares, t->ops, NULL, t->n_compares, t->n_ops, 0, NULL } };
+                         .txn = { t->compares, t->ops, NULL, t->n_compares, t->n_ops, 0 } };
     if (as_system)
         r.author = SPAN("server"), r.auth_revision = REQUEST_BY_NODE;
     return r;

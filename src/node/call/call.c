@@ -370,6 +370,8 @@ static const struct http_answer *note_rest_refusal(struct call *call, const stru
     const struct rest_call *rest = call->rest;
     bool dry_run = call->waiter.dry_run || rest->dry_run || (rest->change && rest->change->dry_run);
     call->node->metrics.checks_refused += a->rule_violated && !dry_run;
+    if (rest->change && rest->change->earlier.changed)
+        return rest_admit_written_parts(rest->change, a, &call->arena);
     return rest_add_works_as(rest, call->node->machine.kv, a, dry_run, &call->arena);
 }
 

@@ -3,7 +3,6 @@
 #include "api/rest/admin/region.h"
 #include "api/rest/change/transaction.h"
 #include "api/rest/service/service.h"
-#include "base/format.h"
 #include "core/config/change/planner.h"
 #include "node/rest/rest_int.h"
 
@@ -51,34 +50,6 @@ static enum err authorize_write(struct call_request *request, struct request *r)
     return e == ERR_OK ? rate_limit(request, r) : e;
 }
 
-/* An error after the first part must say that something was written. */
-static void refuse_later_part(struct call_request *request, const char *why)
-{
-    struct call *call = request->call;
-    call_refuse_http(call, ERR_BATCH_STOPPED,
-                     arena_format(&call->arena,
-                                  "%zu changes are written, and the rest are not: %s; repeat the "
-                                  "request to finish it",
-                                  call->rest->change->earlier.changed, why));
-}
-
-static void answer(struct call_request *request, const struct http_answer *a)
-{
-    struct call *call = request->call;
-    struct jdoc_fault fault;
-    struct jdoc *problem;
-    if (a->status >= 400 && call->rest->change->earlier.changed &&
-        jdoc_read(a->body, &call->arena, &problem, &fault) == ERR_OK)
-        refuse_later_part(request, arena_text(&call->arena, jdoc_get_text(problem, "detail")));
-    else
-        call_answer_http(call, a);
-}
-
-static void refused_after_part(struct call_request *request, enum err e)
-{
-    refuse_later_part(request, err_native_text(e));
-}
-
 /* A large change that others keep touching would lose several rounds before it gets a write turn,
  * and each would put it into the log. So it takes the turn with a write that always fails. */
 static bool takes_turn_first(struct call_request *request)
@@ -104,13 +75,10 @@ static void validate_and_commit(struct call_request *request)
     struct request *r = &call->rest->request;
     const struct change_set *c = call->rest->change;
     bool fenced = c->gathers || c->planner;
-    struct http_answer refusal;
     if (fenced)
         config_txn_require_fence_key_unchanged(call->node->machine.kv, &r->txn, &call->arena);
-    if (!rest_check(call->rest, call->node->machine.kv, &call->arena, &refusal)) {
-        answer(request, &refusal);
+    if (!call_validate_write(call))
         return;
-    }
     if (fenced && !machine_puts_fence(r))
         config_txn_add_fence(&r->txn, &call->arena);
     if (!takes_turn_first(request))
@@ -144,7 +112,7 @@ static void plan(struct call_request *request)
         if (a.status < 400 && rest_request_modifies_state(rest, &call->http) && !rest->dry_run &&
             !rest->change->dry_run)
             call_audit_no_op_write(request);
-        answer(request, &a);
+        call_answer_http(call, &a);
         return;
     }
     struct request r = rest->request;
@@ -179,16 +147,10 @@ static void gone(struct call_request *request)
         large_close(t->large);
 }
 
-static void committed(struct call_request *request, const struct reply *reply);
-
 static void plan_next_part(struct call_request *request)
 {
-    static const struct call_ops ops = {
-        .run = plan, .committed = committed, .refused = refused_after_part, .gone = gone
-    };
     request->call->node->metrics.change_parts++;
     change_planner_part_written(request->call->rest->change->planner);
-    request->ops = &ops;
     request->conflicts = 0;
     request->is_contended = false;
     call_resume(request);

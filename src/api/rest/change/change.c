@@ -4,6 +4,7 @@
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/secret_refs.h"
 
 static const char *word_of(const struct change *x)
@@ -289,4 +290,21 @@ void rest_respond_change_applied(const struct rest_call *call, const struct kv *
         draft_changed(call, kv, arena, out);
     else
         change_answer(call, kv, reply, arena, out);
+}
+
+const struct http_answer *rest_admit_written_parts(const struct change_set *c,
+                                                   const struct http_answer *a, struct arena *arena)
+{
+    struct http_answer *out = ARENA_NEW(arena, struct http_answer);
+    struct jdoc_fault fault;
+    struct jdoc *problem;
+    bool is_json = jdoc_read(a->body, arena, &problem, &fault) == ERR_OK;
+    struct span why = is_json ? jdoc_get_text(problem, "detail") : SPAN("an error");
+    http_build_error(ERR_BATCH_STOPPED,
+                     arena_format(arena,
+                                  "%zu changes are written, but the next part has failed: %.*s; "
+                                  "repeat the request to finish it",
+                                  c->earlier.changed, SPAN_ARG(why)),
+                     arena, out);
+    return out;
 }

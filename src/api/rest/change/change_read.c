@@ -202,14 +202,14 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
         return e;
     c->plan = change_set_plan_from_request_items;
     service_parse_change_set(c, arena);
-    bool is_large = c->list->n > change_set_txn_changes_max(c);
     if (c->list->n > TXN_CHANGES_MAX && (c->services || call->flag_switch))
         return http_refuse(detail, ERR_CHANGES,
                            "a transaction that switches or updates flags, or changes services, can "
                            "have 120 changes, or 60 with a change_log: split it");
-    c->gathers = c->large = is_large && !c->services && !call->flag_switch;
+    c->large = c->list->n > TXN_CHANGES_MAX;
     if (!c->large) /* A planner authorizes its own reads. */
         change_set_parse_items(c, arena);
+    c->gathers = c->large || (change_set_exceeds_one_txn(c) && !c->services && !call->flag_switch);
     change_read_first(call, arena);
     return ERR_OK;
 }

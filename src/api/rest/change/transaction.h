@@ -79,5 +79,10 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
                                             const struct http_answer *a, bool dry_run,
                                             struct arena *arena);
 
+/* Replaces the error response `a` of a change of which some parts are written. */
+const struct http_answer *rest_admit_written_parts(const struct change_set *c,
+                                                   const struct http_answer *a,
+                                                   struct arena *arena);
+
 /* Adds a warning to the response of a write of configs. */
 void rest_warn(struct rest_call *call, const char *text, struct arena *arena);

@@ -395,7 +395,8 @@ void change_outcome_set_error(struct change_outcome *out, enum err e, const char
 static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
 {
     return arena_format(
-        arena, "there are %zu changes; this request can have at most %d, or %d with a change_log",
+        arena,
+        "there are %zu changes; this request can have %d, or %d with a change_log, and 20 schemas",
         c->n, TXN_CHANGES_MAX, TXN_CHANGES_MAX / 2);
 }
 
@@ -514,7 +515,12 @@ static size_t count_fitting(const struct change_set *c, size_t max)
 
 bool change_set_exceeds_one_txn(const struct change_set *c)
 {
-    return count_fitting(c, change_set_txn_changes_max(c)) < c->n;
+    size_t schemas = 0;
+    if (count_fitting(c, change_set_txn_changes_max(c)) < c->n)
+        return true;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        schemas += !x->deletes && span_starts(x->key, keys_prefix(KEYS_SCHEMA));
+    return schemas > CHANGE_SCHEMAS_MAX;
 }
 
 struct change_counts change_set_count(const struct change_set *c, size_t n)

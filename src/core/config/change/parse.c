@@ -287,9 +287,6 @@ static const char *read_schema_key(struct change_parser *r)
     r->x->key = config_build_schema_or_guard_key(KEYS_SCHEMA, r->name, r->arena);
     if (jdoc_get(r->item, "environment"))
         add_field_error(r, "environment", "a schema applies in all environments; leave this out");
-    if (++*r->schemas > CHANGE_SCHEMAS_MAX ||
-        r->c->list->n > TXN_CHANGES_MAX / (r->c->log.len ? 2 : 1))
-        add_field_error(r, "kind", "schemas must fit into one transaction, which takes 20 of them");
     if (!jdoc_get(r->item, "key"))
         return "is missing; the schema of all configs has the key \"\"";
     for (size_t i = 0; i < r->name.len; i++)
@@ -377,16 +374,12 @@ bool change_item_is_service_registry_write(const struct jdoc *item)
 
 static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    size_t schemas = 0;
     c->n = 0;
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
-        struct change_parser r = { .c = c,
-                                   .kv = kv,
-                                   .arena = arena,
-                                   .item = &c->list->items[i],
-                                   .at = i,
-                                   .schemas = &schemas };
+        struct change_parser r = {
+            .c = c, .kv = kv, .arena = arena, .item = &c->list->items[i], .at = i
+        };
         if (c->services && change_item_is_service_registry_write(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {
