@@ -259,5 +259,5 @@ void rest_build_conditional_txn(struct rest_call *c, struct span key, struct kv_
     *failure = get;
     c->request.type = REQUEST_TXN;
     c->request.txn =
-        (struct kv_txn){ compares, success, failure, n, 2 + (c->why.len > 0), 1, NULL };
+        (struct kv_txn){ compares, success, failure, n, 2 + (c->why.len > 0), 1 };
 }
