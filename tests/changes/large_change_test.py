@@ -98,6 +98,12 @@ class OneRevision(Calls):
         self.call("POST", "/v1/txn", schemas(1001), [507])
         self.assertEqual(self.call("POST", "/v1/txn", schemas(1000))["added"], 970)
 
+    def test_a_list_that_names_a_key_twice_is_refused(self):
+        self.call("POST", IMPORT, many(count=300))
+        changes = [dict(key="app/" + key, value="new") for key in many(count=300)]
+        problem = self.refused("/v1/txn?", [*changes, dict(key="app/k00000", value="v")], 400)
+        self.assertEqual(problem["errors"][0]["pointer"], "/300")
+
     def test_the_preview_is_what_is_written(self):
         self.call("POST", IMPORT, many())
         plan = self.call("POST", IMPORT + "&dry_run=true", many("new"))["plan"]

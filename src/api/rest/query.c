@@ -258,6 +258,5 @@ void rest_build_conditional_txn(struct rest_call *c, struct span key, struct kv_
         success[2] = change_log_build_put_op(key, c->why, arena);
     *failure = get;
     c->request.type = REQUEST_TXN;
-    c->request.txn =
-        (struct kv_txn){ compares, success, failure, n, 2 + (c->why.len > 0), 1 };
+    c->request.txn = (struct kv_txn){ compares, success, failure, n, 2 + (c->why.len > 0), 1 };
 }

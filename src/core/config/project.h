@@ -41,7 +41,8 @@ const char *project_environment_error(const struct config_callbacks *world, cons
 const char *project_reference_error(const struct config_callbacks *world, const struct kv *kv,
                                     const struct change *x, struct arena *arena);
 
-/* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX. */
+/* True if `key` is a new schema, and its project has reached its fair share of RULES_MAX with the
+ * stored ones and `created` more. */
 bool project_schemas_are_used_up(const struct kv *kv, struct span key, size_t created,
                                  struct arena *arena);
 

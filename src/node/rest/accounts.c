@@ -64,8 +64,7 @@ void account_commit(struct call_request *request, const struct access_request *w
         write->put.value = arena_take(&n->turn, &b);
     }
     size_t n_writes = 1 + plan_marker(n, write_request, &write[1]);
-    struct request r = { .type = REQUEST_TXN,
-                         .txn = { compare, write, NULL, 1, n_writes, 0 } };
+    struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, n_writes, 0 } };
     r.goal = goal;
     /* A public key has no user, by whose role the state machine could recognize an owner. */
     if (!goal && account_is_public(a))

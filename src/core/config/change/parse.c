@@ -12,8 +12,8 @@ struct change_parser {
     struct change_set *c;
     const struct kv *kv; /* NULL unless the request is new */
     struct arena *arena;
-    const struct jdoc *item;
-    size_t at, *schemas; /* the index of the item, and the number of schemas so far */
+    struct jdoc *item;
+    size_t at; /* the index of the item */
     struct change *x;
     struct span environment, name;
     enum flag_origin origin;
@@ -38,7 +38,7 @@ static struct span string_field(struct change_parser *r, const char *name, struc
 /* Replaces the request's item by one that names the change's type, because a draft stores it. */
 static void name_type_in_item(struct change_parser *r)
 {
-    struct jdoc *item = &r->c->list->items[r->at], *typed;
+    struct jdoc *item = r->item, *typed;
     struct jdoc_fault fault;
     struct jsonw w;
     struct buf b;
@@ -372,13 +372,15 @@ bool change_item_is_service_registry_write(const struct jdoc *item)
            span_is(kind, CHANGE_MAINTENANCE);
 }
 
-static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
+/* Parses `n` items, of which the first has the index `from` in c->list. */
+static void parse_range(struct change_set *c, const struct kv *kv, struct jdoc *items, size_t from,
+                        size_t n, struct arena *arena)
 {
     c->n = 0;
     c->n_faults = 0;
-    for (size_t i = 0; i < c->list->n; i++) {
+    for (size_t i = 0; i < n; i++) {
         struct change_parser r = {
-            .c = c, .kv = kv, .arena = arena, .item = &c->list->items[i], .at = i
+            .c = c, .kv = kv, .arena = arena, .item = &items[i], .at = from + i
         };
         if (c->services && change_item_is_service_registry_write(r.item))
             continue;
@@ -389,6 +391,11 @@ static void parse_items(struct change_set *c, const struct kv *kv, struct arena 
         r.x = change_set_add_item(c, arena);
         read_item(&r);
     }
+}
+
+static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    parse_range(c, kv, c->list->items, 0, c->list->n, arena);
 }
 
 void change_set_parse_items(struct change_set *c, struct arena *arena)
@@ -406,6 +413,16 @@ void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struc
 enum err change_set_plan_from_request_items(struct change_set *c, const struct kv *kv,
                                             struct arena *arena)
 {
-    parse_items(c, kv, arena);
+    if (!c->planner) {
+        parse_items(c, kv, arena);
+        return ERR_OK;
+    }
+    /* Parsing edits the items, with memory that lasts only for this window. So it gets copies. */
+    size_t from = c->window.section * CHANGE_WINDOW_KEYS;
+    size_t n = c->list->n - from < CHANGE_WINDOW_KEYS ? c->list->n - from : CHANGE_WINDOW_KEYS;
+    struct jdoc *items = ARENA_ARRAY(arena, struct jdoc, n);
+    memcpy(items, c->list->items + from, n * sizeof(*items));
+    c->window.n_sections = (c->list->n + CHANGE_WINDOW_KEYS - 1) / CHANGE_WINDOW_KEYS;
+    parse_range(c, kv, items, from, n, arena);
     return ERR_OK;
 }

@@ -1,6 +1,7 @@
 /* The units of a planner, and how writes make them run again; see planner.h. */
 #include "core/config/change/planner.h"
 #include "base/check.h"
+#include "base/siphash.h"
 #include "base/vec.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/read_index.h"
@@ -41,6 +42,7 @@ struct queue {
 struct work_done {
     struct arena arena;
     struct read_index reads;
+    struct map listed; /* from the hash of a key in the request's list to its window */
     struct unit *windows, *last_window, deletions;
     VEC(struct unit *) groups;
     struct queue due[UNIT_DELETIONS + 1];
@@ -174,6 +176,7 @@ static void discard(struct change_planner *p)
         return;
     config_validator_close(w->validator);
     read_index_close(&w->reads);
+    map_close(&w->listed);
     VEC_CLOSE(&w->groups, p->alloc);
     VEC_CLOSE(&w->items, p->alloc);
     VEC_CLOSE(&w->ops, p->alloc);
@@ -193,6 +196,7 @@ static void start_over(struct change_planner *p, const struct kv *kv)
                              .auth_revision = auth_revision(p->c->world->machine->auth) };
     arena_open(&w->arena, p->alloc);
     read_index_open(&w->reads, p->alloc);
+    map_open(&w->listed, p->alloc);
     w->validator = config_validator_open(p->c->world, &p->options, &p->txn, &w->arena, &p->errors);
     struct unit *first = add_window(w, NULL, 0, SPAN_NONE, SPAN_NONE);
     for (size_t i = 0; i < sizeof(indexed) / sizeof(*indexed); i++)
@@ -256,14 +260,22 @@ static void check_size(struct change_planner *p)
                                    "which readers see it half done for a moment");
 }
 
-/* A response tells whether keys exist or have a value, even if it only counts them. A draft has
- * its own rules. */
-static enum err authorize_reads(const struct change_set *c)
+/* Checks the items that a request lists, before the unchanged ones are dropped. A response tells
+ * whether keys have a value, even if it only counts them, so each needs the permission to read. */
+static enum err check_listed(struct change_planner *p, struct unit *u)
 {
-    enum err e = ERR_OK;
-    for (size_t i = 0; i < c->n && e == ERR_OK && c->list && !c->draft; i++)
-        e = config_authorize_read(c->world, c->items[i].key, SPAN_NONE);
-    return e;
+    struct change_set *c = p->c;
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        enum err e = config_authorize_read(c->world, x->key, SPAN_NONE);
+        if (e != ERR_OK)
+            return e;
+        uint64_t hash = siphash((struct siphash_key){ 0 }, x->key, SPAN_NONE);
+        const struct unit *other = map_get(&p->w.listed, hash);
+        if (other && other != u)
+            change_set_add_error(c, ERR_KEY_DUPLICATE, x->pointer, "this key is changed twice");
+        map_set(&p->w.listed, hash, u);
+    }
+    return ERR_OK;
 }
 
 static void plan_window(struct change_planner *p, struct unit *u, const struct kv *kv)
@@ -275,8 +287,8 @@ static void plan_window(struct change_planner *p, struct unit *u, const struct k
     c->n = c->cap = c->n_faults = 0;
     c->window = (struct change_window){ u->section, w->n_sections, u->from, u->until, false };
     enum err e = c->plan(c, kv, &p->scratch);
-    if (e == ERR_OK && !c->n_faults)
-        e = authorize_reads(c);
+    if (e == ERR_OK && !c->n_faults && c->list && !c->draft)
+        e = check_listed(p, u);
     if (e == ERR_OK && !c->only_lists)
         change_set_drop_unchanged(c, kv, &p->scratch);
     if (e != ERR_OK || c->n_faults) {
