@@ -1,5 +1,4 @@
 // Drafts: proposed changes, their reviews, and their publishing.
-import { kindsOf } from "./batch.js";
 import {
   h,
   button,
@@ -37,6 +36,7 @@ import {
 } from "./parts.js";
 import {
   TXN_MAX,
+  kindsOf,
   canRollOut,
   plannedChanges,
   reasonsOf,
@@ -142,8 +142,6 @@ function discounted(d, r) {
 function standing(d, renew, mustRoll) {
   const { needed, given } = d.approvals,
     missing = needed - given.length;
-  if (d.state === "rolling" && d.batch)
-    return banner("hold", `It is being published in several transactions, as batch ${d.batch}.`);
   if (d.state === "rolling")
     return banner(
       "hold",

@@ -1,7 +1,6 @@
 // The review: what a change does, whom it reaches and what it needs; then publish or propose.
 // Edits, deletions, promotions, imports and rollbacks all pass through it. The server plans the
 // change, and says in which way it works.
-import { kindsOf, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { valueDiff } from "./diff.js";
 import {
@@ -521,9 +520,7 @@ export function review({
     }
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
-    const query = { ...consent, wait: large && planned ? "false" : "" };
-    const answer = await (write ?? send)(query, reason()).catch(refused);
-    const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
+    const done = (await (write ?? send)(consent, reason()).catch(refused)) ?? {};
     const version = total === 1 && done.items?.[0]?.version;
     note(
       warningOf(done) ||
@@ -562,3 +559,17 @@ export function review({
     },
   });
 }
+
+/**
+ * Summarizes a plan, as in "2 added, 1 changed".
+ * @param {{added: number, changed: number, removed: number}} plan
+ */
+export const kindsOf = (plan) =>
+  [
+    [plan.added, "added"],
+    [plan.changed - plan.added - plan.removed, "changed"],
+    [plan.removed, "removed"],
+  ]
+    .filter(([n]) => n)
+    .map(([n, word]) => `${count(n)} ${word}`)
+    .join(", ");

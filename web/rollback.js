@@ -26,19 +26,25 @@ export const planOf = (body) =>
 /** @param {any} event of /v1/timeline */
 export async function undo(event) {
   // If a key has changed since the event, the review says so.
-  const { keys = [], environment = event.changes[0].environment } = event.undo,
-    plan = await planOf(event.undo);
+  const plan = await planOf(event.undo);
   if (!plan.changed) return note(warningOf(plan) || "This change is already rolled back.");
-  const newer = !event.batch && plan.items.some((x) => x.from?.revision > event.revision);
+  const newer = await sender(event.undo)({ dry_run: "draft", confirm: true }).then(
+    () => false,
+    (e) => /was changed since/.test(e.message),
+  );
+  const [{ name, environment }] = event.changes;
   return review({
     plan,
-    send: sender(event.undo),
+    send: (query, reason) => sender(event.undo)(newer ? { ...query, force: true } : query, reason),
     verb: "Roll back",
-    reason: event.batch ? `Undo of batch ${event.batch}` : `Undo of revision ${event.revision}`,
+    reason: `Undo of revision ${event.revision}`,
     summary:
       `This undoes what ${event.by || "anonymous"} changed at ` +
       `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
-    said: `${keys.length === 1 ? keys[0] : "The change"} is rolled back in ${environment}.`,
+    said:
+      event.changes.length === 1 && environment
+        ? `${name} is rolled back in ${environment}.`
+        : "The change is rolled back.",
   });
 }
 

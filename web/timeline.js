@@ -98,8 +98,6 @@ const nameOf = ({ kind, name = "", about }) => {
 export const subjectOf = (e) =>
   nameOf(e.changes[0]) +
   (e.changes.length > 1 ? ` and ${e.changes.length - 1 + (e.more || 0)} more` : "");
-/** @type {Record<string, string>} */
-const BATCH_ACTIONS = { import: "imported", rollback: "rolled back", undo: "rolled back" };
 
 /** @type {Map<string, Promise<any[]>>} */
 const known = new Map();
@@ -113,7 +111,7 @@ const valuesOf = async (e, c) => {
   if (hasValue(c) && !known.has(id))
     known.set(
       id,
-      versions(c.kind, c.name, c.environment, c.revision || e.revision, 2).then(
+      versions(c.kind, c.name, c.environment, e.revision, 2).then(
         (page) => page.items.slice(0, 2),
         () => (known.delete(id), []),
       ),
@@ -162,7 +160,7 @@ export function eventLine(e) {
   const [c] = e.changes,
     where = [...new Set(e.changes.map(scopeOf))].filter(Boolean).join(", "),
     sameAction = !e.more && new Set(e.changes.map(actionOf)).size === 1;
-  const action = sameAction ? actionOf(c) : BATCH_ACTIONS[e.batch_kind] || "changed",
+  const action = sameAction ? actionOf(c) : "changed",
     text = `${where && ` in ${where}:`} ${e.words || action}`;
   return [
     icon(HOMES[c.kind] || "overview"),
@@ -190,20 +188,6 @@ const peopleOf = ({ author, approvers = [], by = "unknown" }) =>
 const undoable = (e) =>
   Boolean(e.undo) &&
   e.changes.every((/** @type {any} */ c) => can("propose", { ...c, key: c.name }));
-
-/** @type {(event: any) => any[]} */
-const undoAdvice = (e) =>
-  e.more
-    ? [
-        `This change is too large for Undo. Roll its prefix back to revision ${e.revision - 1}, ` +
-          "which also reverts later changes there.",
-      ]
-    : [
-        e.changes.length > 1
-          ? "This cannot be undone in one step."
-          : "It has been changed again since.",
-        " Choose a version to roll back to in the history.",
-      ];
 
 /** @param {import("./view.js").View} view */
 export async function timeline(view) {
@@ -356,7 +340,9 @@ export async function timeline(view) {
         e.written_at &&
           hint(`It arrived late from another region, which wrote it ${clock(e.written_at, true)}.`),
         e.change_log && h("p", {}, `“${e.change_log}”`),
-        !e.undo && hasValue(first) && hint(undoAdvice(e)),
+        !e.undo &&
+          hasValue(first) &&
+          hint("It has been changed again since. Choose a version to roll back to in the history."),
         changes.map((c, i) =>
           h(
             "div",

@@ -15,7 +15,7 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 
 /* ---- the three ways of a change: now, --draft and --rollout ---- */
 
-extern const struct cli_option opt_draft, opt_rollout, opt_wait;
+extern const struct cli_option opt_draft, opt_rollout, opt_wait, opt_parts;
 /* True if the verb declares this very option, and not another one of the same name. */
 bool cli_verb_has_option(const struct options *o, const struct cli_option *option);
 /* Returns "draft" or "rollout" if the user chose that way, and otherwise NULL. */
@@ -40,21 +40,14 @@ void cli_print_rollout_event(const json_t *rollout, const json_t *event);
 /* On a terminal, rewords a rollout's state, a wave's name or "units". */
 const char *cli_rollout_words(const json_t *rollout, const char *text);
 
-/* Posts a change of any size in the way that the user chose, and prints its progress and result. */
+/* Posts a change of any size in the way that the user chose, and prints its result. */
 int cli_run_bulk_write(const struct options *o, struct buf *path, struct span body);
 /* Like cli_run_bulk_write, but returns the result in *out instead of printing it. The caller must
- * json_decref *out, which may be NULL. Set `long_timeout` for a request that may take long although
- * its body is small, such as a rollback. */
-int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body,
-                        bool long_timeout, json_t **out);
-/* Sends a request to /v1/batches/ID, with `path_suffix` appended to the path. The caller must
- * json_decref the result. */
-json_t *cli_send_batch_request(const struct options *o, const char *method, long long batch_id,
-                               const char *path_suffix, int *status);
-/* Polls a batch until it is done or stopped. *batch holds the batch's state, and is replaced at
- * each poll. */
-int cli_poll_batch_until_finished(const struct options *o, json_t **batch);
-void cli_print_batch_result(const struct options *o, const json_t *batch);
+ * json_decref *out, which may be NULL. */
+int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, json_t **out);
+void cli_print_write_result(const struct options *o, const json_t *result);
+/* Posts the body of an undo, which it consumes, with the verb's reason and consents. */
+int cli_undo(const struct options *o, json_t *body, struct arena *arena);
 
 /* Warns if the flag that was just written stays off because this region has a flag override. This
  * takes a separate request, because the write was answered by the home region, which does not know
@@ -68,7 +61,7 @@ bool cli_flag_is_overridden_in_region(const struct options *o, const char *envir
  * lists only some of the written changes. */
 void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
                                 const char *environment, bool incomplete);
-/* Prints the server's warning in the response to a transaction, import, rollback or batch. Also
+/* Prints the server's warning in the response to a transaction, import or rollback. Also
  * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
 /* Prints only the response's field "warning". `result` may be NULL. */

@@ -82,8 +82,8 @@ static int read_answer(const struct options *o, const char *method, struct buf *
         status = cli_map_http_error_to_exit_status(o, client_http_status(c), answer);
     if (c && flags & REPORT_UNCERTAIN && client_failed_write_may_still_commit(c, status))
         status = cli_error(EXIT_UNREACHABLE,
-                           "there was no definite response, so the changes may have been "
-                           "applied; check with --dry-run and confman batch list");
+                           "there was no definite response, so the outcome is unknown and the "
+                           "changes may have been applied; check with --dry-run or confman timeline");
     if (c)
         client_release(c);
     return status;

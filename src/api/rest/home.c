@@ -3,6 +3,7 @@
 #include "core/arrival/arrival.h"
 #include "core/machine/machine.h"
 #include "core/region/outage.h"
+#include "core/timeline/timeline.h"
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/mesh.h"
 #include "api/rest/service/service.h"
@@ -147,6 +148,10 @@ enum err rest_translate_revisions(const struct rest_call *c, const struct machin
         return ERR_OK;
     if (c->change->draft && c->change->draft->revision)
         return draft_by_edit(c->change->draft, m->kv, arena, http, detail);
+    if (c->change->undo && c->change->undo->revision && !c->change->undo->batch)
+        return http_refuse(detail, ERR_REGION_ELSEWHERE,
+                           "each region counts its own revisions: give the time that the timeline "
+                           "shows for the undo, or the home's revision with consistency=home");
     if (c->route == ROUTE_ROLLBACK && c->change->revision)
         return rollback_by_time(c, m, arena, http, detail);
     return ERR_OK;

@@ -85,7 +85,7 @@ struct rest_call {
     struct span token_region;         /* that a watch token names; "": none */
     int64_t confirm_deletions;        /* the caller allows so many deletions of shared keys */
     uint8_t consistency;              /* enum consistency (api/rest/admin/region.h) */
-    bool returns;                     /* a change of many steps is answered when it is stored */
+    bool returns;                     /* a large change gets the response of a batch */
     int64_t now_ms;                   /* filled in by the node: since 1970 */
     struct span ticket;          /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags;      /* likewise */

@@ -377,7 +377,7 @@ static bool writes_default(const struct rest_call *c)
     if (c->route == ROUTE_CONFIG)
         return span_is(c->environment, "default");
     const struct change_set *set = c->rollout ? c->rollout->start.set : c->change;
-    if (!set || (set->environment.len && !span_is(set->environment, "default")))
+    if (!set || set->undo || (set->environment.len && !span_is(set->environment, "default")))
         return false;
     if (c->route == ROUTE_IMPORT || c->route == ROUTE_ROLLBACK)
         return !c->consent.restores_all;

@@ -49,9 +49,9 @@ static const struct cli_command version_command = {
 /* clang-format off */
 const struct cli_command *const cli_commands[] = {
     &project_command, &config_command, &environment_command, &run_command, &deliveries_command,
-    &diff_command, &promote_command, &apply_command, &rollback_command, &draft_command,
-    &rollout_command,
-    &import_command, &export_command, &validate_command, &plan_command, &batch_command,
+    &diff_command, &promote_command, &apply_command, &rollback_command, &undo_command,
+    &draft_command, &rollout_command,
+    &import_command, &export_command, &validate_command, &plan_command,
     &schema_command, &guard_command, &flag_command, &segment_command, &secret_command,
     &rotation_command,
     &database_command, &service_command,
@@ -64,7 +64,8 @@ const struct cli_command *const cli_commands[] = {
     &ca_command, &server_command, &cluster_command, &status_command, &doctor_command,
     &member_command, &value_command, &region_command, &snapshot_command, &seal_command,
     &timeline_command, &audit_command, &alarm_command, &hash_command, &defrag_command,
-    &sink_command, &mirror_command, &etcd_command, &completion_command, &version_command, NULL
+    &sink_command, &mirror_command, &etcd_command, &completion_command, &batch_command,
+    &version_command, NULL
 };
 /* clang-format on */
 enum { COMMANDS = sizeof(cli_commands) / sizeof(cli_commands[0]) - 1 };

@@ -99,8 +99,6 @@ static void drop_rejected_flags(const struct options *o, struct arena *arena, js
 
 static void print_result(const struct options *o, const json_t *a, size_t n, bool shared)
 {
-    const json_t *id = json_object_get(a, "id");
-    long long batch = json_integer_value(id ? id : json_object_get(a, "batch"));
     if (o->json) {
         door_print(a, false);
         putchar('\n');
@@ -108,10 +106,9 @@ static void print_result(const struct options *o, const json_t *a, size_t n, boo
     }
     printf("%zu flags%s %s", n, shared ? " and their shared rules" : "",
            option_flag(o, "dry-run") ? "would be written" : "written");
-    if (batch)
-        printf(" as batch %lld: confman batch undo %lld reverts them", batch, batch);
-    else if (!option_flag(o, "dry-run"))
-        printf(" in 1 transaction, revision %lld", jsonr_get_integer(a, "revision"));
+    if (!option_flag(o, "dry-run"))
+        printf(" in %s, revision %lld", jsonr_get_bool(a, "parts") ? "parts" : "1 transaction",
+               jsonr_get_integer(a, "revision"));
     putchar('\n');
 }
 
@@ -124,7 +121,7 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     build_path(&path, o, option_flag(o, "dry-run"));
     build_body(flags, shared, &body);
     int status = cli_change_way(o) ? cli_submit_change(o, &path, buf_all(&body))
-                                   : cli_send_bulk_write(o, &path, buf_all(&body), false, &a);
+                                   : cli_send_bulk_write(o, &path, buf_all(&body), &a);
     if (status == EXIT_DONE && !cli_change_way(o)) {
         print_result(o, a, json_object_size(flags), shared != NULL);
         json_decref(a);

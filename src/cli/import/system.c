@@ -174,7 +174,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     write_unit(m, id, &body);
     cli_suppress_http_errors_containing(retypes ? "unknown query parameter" : NULL);
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
-                            : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
+                            : cli_send_bulk_write(m->o, &path, buf_all(&body), &answer);
     if (cli_suppress_http_errors_containing(NULL)) /* A member of 0.4 does not compare types. */
         status = send_unit(m, id, how | NO_RETYPE, changed);
     *changed += jsonr_get_integer(answer, "changed");

@@ -426,6 +426,7 @@ struct draft_request;
 struct import;
 struct promotion;
 struct service_changes;
+struct undo;
 struct change_set {
     const struct config_callbacks *world;
     struct config_write_options *consent;
@@ -491,6 +492,7 @@ struct change_set {
     struct import *import;       /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
     struct promotion *promotion; /* NULL unless this is a promotion */
+    struct undo *undo;           /* NULL unless this is an undo */
     bool only_lists;             /* The changes are only listed, and not validated as a write. */
     /* `services` holds the request's changes to the service registry. It is NULL if there are none
      * or the endpoint accepts none. Other modules parse those changes, and put the store operations
@@ -562,6 +564,13 @@ enum err change_set_plan_from_request_items(struct change_set *c, const struct k
                                             struct arena *arena) MUST_CHECK;
 enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
+/* True if both versions have the same type and value, or if both are NULL. */
+bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b);
+/* Adds the change that takes a key from `is`, its current version, back to `was`. Either may be
+ * NULL. It adds nothing that would switch a flag on, or delete a project's environment. */
+void change_set_restore_key(struct change_set *c, const struct kv *kv, struct span key,
+                            const struct kv_version *was, const struct kv_version *is,
+                            struct arena *arena);
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_check_versions(struct change_set *c, const struct kv *kv, struct arena *arena);
@@ -870,6 +879,9 @@ struct span draft_author(const struct kv *kv, const struct kv_version *v);
 void draft_write_earlier_authors_json(struct jsonw *w, const struct draft *d,
                                       struct span extra_author);
 struct span draft_state_name(enum draft_state s);
+/* Adds to c->ops the record of a new draft of c->list and c->items, and returns its ID. It checks
+ * only that the record is not too large, which is an error in the set. */
+int64_t draft_add_unchecked(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Parses the draft's changes into c->items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
 /* True if the key of change i was modified after the draft was proposed. */

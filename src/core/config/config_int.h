@@ -293,8 +293,6 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena);
  * allowed to end the rollout. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
-/* True if both versions have the same type and value, or if both are NULL. */
-bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b);
 /* True if the key has the value that the change gives it. */
 bool change_is_applied(const struct change *x, const struct kv *kv);
 /* Drops the planned items that need no write, as the kind of request defines that. */

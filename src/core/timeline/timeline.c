@@ -54,7 +54,9 @@ struct timeline {
     /* The key at which the scan resumes; empty when it starts on a new kind of key. */
     struct buf from;
     bool cut;
-    struct origins origins;
+    struct origins origins; /* loaded by the first step */
+    bool has_origins;
+    struct map events; /* those that have a change in `items`, by event_id */
 };
 
 struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query)
@@ -63,17 +65,31 @@ struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query 
     t->alloc = alloc;
     t->query = query;
     buf_open(&t->from, alloc);
-    origins_open(&t->origins, alloc);
+    map_open(&t->events, alloc);
     return t;
+}
+
+static uint64_t event_id(struct timeline_position p)
+{
+    return ((uint64_t)p.at_ms << 24) + (uint64_t)p.revision;
+}
+
+static void drop_change(struct timeline *t, const struct timeline_change *c)
+{
+    mem_free(t->alloc, c->bytes, c->size);
+    if (c->event && !--c->event->kept)
+        mem_free(t->alloc, map_remove(&t->events, event_id(c->place)), sizeof(*c->event));
 }
 
 void timeline_close(struct timeline *t)
 {
     for (size_t i = 0; i < t->n; i++)
-        mem_free(t->alloc, t->items[i].bytes, t->items[i].size);
+        drop_change(t, &t->items[i]);
     mem_free(t->alloc, t->items, t->cap * sizeof(*t->items));
     buf_close(&t->from);
-    origins_close(&t->origins);
+    map_close(&t->events);
+    if (t->has_origins)
+        origins_close(&t->origins);
     mem_free(t->alloc, t, sizeof(*t));
 }
 
@@ -178,13 +194,15 @@ static void copy_strings(struct timeline *t, struct timeline_change *c)
 
 static void add_change(struct timeline *t, struct timeline_change c)
 {
-    if (t->query->late && !timeline_change_was_late(&c))
+    bool is_wanted = !t->query->late || timeline_change_was_late(&c);
+    bool is_full = t->n == TIMELINE_CHANGES_MAX;
+    t->cut |= is_wanted && is_full;
+    if (!is_wanted || (is_full && compare(&c, &t->items[0]) <= 0)) {
+        drop_change(t, &c);
         return;
-    if (t->n == TIMELINE_CHANGES_MAX) {
-        t->cut = true;
-        if (compare(&c, &t->items[0]) <= 0)
-            return;
-        mem_free(t->alloc, t->items[0].bytes, t->items[0].size);
+    }
+    if (is_full) {
+        drop_change(t, &t->items[0]);
         t->items[0] = t->items[--t->n];
         sift_down(t);
     }
@@ -247,6 +265,35 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
            (!query->has_scope || (s->scoped && span_equal(out->scope, query->scope)));
 }
 
+bool timeline_query_matches_key(const struct timeline_query *query, struct span key)
+{
+    struct timeline_change c = { 0 };
+    for (const struct source *s = sources; s < sources + SOURCES; s++)
+        if (span_starts(key, keys_prefix((enum keys_prefix_id)s->row)))
+            return wants_kind(query, s->kind) && split_and_match(query, s, key, &c);
+    return false;
+}
+
+/* Counts the change in its event. Returns false if the event has enough changes to list. */
+static bool join_event(struct timeline *t, struct timeline_change *c, struct span key)
+{
+    struct timeline_event *e = map_get(&t->events, event_id(c->place));
+    if (!e) {
+        e = mem_zero(t->alloc, sizeof(*e));
+        e->written_ms = c->written_ms;
+        map_set(&t->events, event_id(c->place), e);
+    }
+    e->total++;
+    e->has_undoable |= c->newest && undo_restores_key(key);
+    e->excludes_undo |=
+        e->written_ms != c->written_ms || (c->row == KEYS_PROJECT && c->action != TIMELINE_CHANGED);
+    if (e->kept == TIMELINE_LISTED_MAX)
+        return false;
+    e->kept++;
+    c->event = e;
+    return true;
+}
+
 static bool is_by(const struct timeline_query *query, const struct timeline_change *c,
                   const struct kv *kv, struct arena *arena)
 {
@@ -259,15 +306,11 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                       struct arena *arena)
 {
     const struct kv_version *v = w->version;
-    struct origin *origin = origins_find(&t->origins, v);
-    bool batched = origin && origin->batch;
-    c.origin = origin;
-    c.revision = v->mod_revision;
-    c.place = batched ? (struct timeline_position){ origin->at_ms, origin->revision, 0 }
-                      : (struct timeline_position){ kv_updated_ms(v), v->mod_revision, 0 };
-    c.written_ms = c.place.at_ms;
-    c.place.at_ms = arrival_ms(kv, c.place.revision, c.written_ms);
-    c.sub = batched ? (uint32_t)origin->seen : kv_sub_revision(v);
+    c.origin = origins_find(&t->origins, v);
+    c.written_ms = kv_updated_ms(v);
+    c.place = (struct timeline_position){ arrival_ms(kv, v->mod_revision, c.written_ms),
+                                          v->mod_revision, 0 };
+    c.sub = kv_sub_revision(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
     c.action = v->tombstone        ? TIMELINE_DELETED
@@ -275,11 +318,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_get_cumulative_version_number(v);
-    int64_t at_ms = arrival_ms(kv, v->mod_revision, kv_updated_ms(v));
-    if (!in_time_range(t->query, at_ms, c.place) || !is_by(t->query, &c, kv, arena) ||
-        !sight->may(sight->context, kv_key(v)))
-        return;
-    if (batched && origin->seen++ >= TIMELINE_LISTED_MAX)
+    if (!in_time_range(t->query, c.place.at_ms, c.place) || !is_by(t->query, &c, kv, arena) ||
+        !sight->may(sight->context, kv_key(v)) || !join_event(t, &c, kv_key(v)))
         return;
     c.why = change_log_get_message_for_key_version(kv, v);
     add_change(t, c);
@@ -491,8 +531,11 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     const struct source *s = &sources[t->source];
     const struct timeline_query *query = t->query;
     struct kv_written page;
-    if (origins_load_next(&t->origins, kv, arena))
+    if (!t->has_origins) {
+        origins_open_drafts(&t->origins, kv, arena);
+        t->has_origins = true;
         return true;
+    }
     if (!wants_kind(query, s->kind))
         return ++t->source < SOURCES;
     if (s->row == KEYS_ROLLOUT_STATE) {

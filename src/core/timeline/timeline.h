@@ -2,7 +2,7 @@
  * rules and confman's other records come from their stored versions. Changes to users, roles,
  * members, alarms and quotas come from the journal.
  *
- * All changes of a batch have the position of its first step, so that they are one event.
+ * The changes of one revision are one event. All are counted, but only a few are kept.
  *
  * The state may be large, so it is scanned in steps, keeping the newest TIMELINE_CHANGES_MAX
  * matches. A change that is written or dropped between two steps may be missed. For secrets, only
@@ -14,7 +14,7 @@
 
 enum {
     TIMELINE_CHANGES_MAX = 5000,
-    TIMELINE_LISTED_MAX = 20, /* changes listed for one event; of a batch, only these are kept */
+    TIMELINE_LISTED_MAX = 20, /* changes that are kept of one event */
 };
 
 struct origin;
@@ -30,6 +30,15 @@ struct timeline_position {
     int64_t rank;
 };
 
+/* What is known of all the changes of one revision that match the query. */
+struct timeline_event {
+    size_t total, kept;
+    int64_t written_ms;
+    bool has_undoable; /* An undo restores one of the keys, and that has not changed again. */
+    /* It creates or deletes a project, or has several writes of another region. */
+    bool excludes_undo;
+};
+
 struct timeline_change {
     struct timeline_position place; /* revision is 0 if it is no longer known */
     int64_t written_ms;             /* of a key change; place has the time when it took effect */
@@ -40,14 +49,12 @@ struct timeline_change {
     int64_t version;     /* 0 if the change has no version */
     struct span scope;   /* the environment of a config or flag, or a secret's namespace */
     struct span name;
-    struct span more; /* details of a journal entry or rollout event */
-    struct span by;   /* the author; empty if unknown */
-    struct span why;  /* the reason that the author gave for the change (change_log) */
-    /* The draft or batch that wrote the change, or NULL. For a batch, origin->seen is the number
-     * of its changes that match the query. */
-    const struct origin *origin;
-    int64_t revision; /* of the key's version, which differs from the position's in a batch */
-    uint8_t *bytes;   /* the allocation that holds these strings */
+    struct span more;             /* details of a journal entry or rollout event */
+    struct span by;               /* the author; empty if unknown */
+    struct span why;              /* the reason that the author gave for the change (change_log) */
+    const struct origin *origin;  /* the draft that wrote the change, or NULL */
+    struct timeline_event *event; /* NULL unless the change is a stored version of a key */
+    uint8_t *bytes;               /* the allocation that holds these strings */
     size_t size;
 };
 
@@ -66,10 +73,14 @@ struct timeline_query {
     struct span scope, by; /* `by` also matches the author of a published draft */
     struct span kinds;     /* names of kinds, separated by commas; empty for all */
     int64_t limit;         /* the most events to return; used by api/rest */
+    bool undoes_by_time;   /* The home region may not know these revisions; used by api/rest. */
 };
 
 /* True if each name in the comma-separated list is a kind of change. */
 bool timeline_change_kind_filter_is_valid(struct span kinds);
+
+/* True if the query's kinds and names match the store key. */
+bool timeline_query_matches_key(const struct timeline_query *query, struct span key);
 
 struct timeline;
 struct timeline *timeline_open(struct alloc *alloc, const struct timeline_query *query);
@@ -107,3 +118,21 @@ struct secret;
  * Also decodes the written record into *record. */
 bool timeline_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
                                     struct secret *record);
+
+/* ---- undo.c: the rollback of one event ---- */
+
+struct undo {
+    int64_t revision, at_ms;    /* One of them names the event. A time is valid in every region. */
+    struct timeline_query only; /* As in the timeline, the event has only the matching changes. */
+    int64_t batch;              /* If set, the revision must have this ID, and is undone whole. */
+    /* The plan's own notes. They concern only the past, so they hold when it is repeated. */
+    enum { UNDO_NEW, UNDO_FROM_HISTORY, UNDO_FROM_KEYS } source;
+    struct timeline_position found;
+    bool has_unreadable;
+};
+
+struct change_set;
+/* The plan function for c->undo. It costs what the revision has changed. For a time or a compacted
+ * revision, it looks at the kept versions of all keys. */
+enum err undo_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
+bool undo_restores_key(struct span key);

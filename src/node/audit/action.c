@@ -57,18 +57,16 @@ static void add_object(struct action *a, const char *noun, struct span name,
     a->n++;
 }
 
-/* Notes a key that the server writes to keep track of a draft, rollout, batch or login. */
+/* Notes a key that the server writes to keep track of a draft, rollout or login. */
 static void add_record_key(struct action *a, struct span key, struct span value)
 {
     int row = keys_find_reserved_prefix(key);
     struct span rest = row < 0 ? key : span_from(key, keys_rows[row].prefix.len);
-    bool is_head = row == KEYS_BATCH && span_is(span_cut(&rest, '/'), "head");
     int64_t id = 0;
     (void)number_read(span_cut(&rest, '/'), &id);
     a->draft = row == KEYS_DRAFT ? id : a->draft;
     a->rollout = row == KEYS_ROLLOUT || row == KEYS_ROLLOUT_STATE ? id : a->rollout;
-    a->batch = row == KEYS_BATCH ? id : a->batch;
-    if (is_head || row == KEYS_ROLLOUT_STATE || (row == KEYS_DRAFT && !a->state.len))
+    if (row == KEYS_ROLLOUT_STATE || (row == KEYS_DRAFT && !a->state.len))
         a->state = value;
     a->issues_token |= row == KEYS_TOKEN && value.len;
     a->touches_token |= row == KEYS_TOKEN || row == KEYS_REVOKED;
@@ -239,27 +237,6 @@ static const char *rollout_action(struct action *a, const struct rest_call *rest
     return by_phase[next->phase] ? by_phase[next->phase] : "rollout.update";
 }
 
-/* Of the many records of a batch, only those that start or stop it are more than steps. */
-static const char *batch_action(struct action *a, const struct rest_call *rest)
-{
-    struct jdoc *head;
-    struct jdoc_fault fault;
-    bool has_head = jdoc_read(a->state, a->arena, &head, &fault) == ERR_OK;
-    struct span state = has_head ? jdoc_get_text(head, "state") : SPAN_NONE;
-    struct batch b = { .id = a->batch };
-    (void)batch_load_metadata_by_id(a->kv, a->batch, a->arena, &b);
-    bool starts = span_equal(state, batch_state_name(BATCH_RUNNING));
-    a->draft = b.draft ? b.draft : a->draft;
-    if (starts && rest && rest->change) {
-        add_changes(a, rest->change);
-        return NULL;
-    }
-    a->step = !starts && !span_equal(state, batch_state_name(BATCH_STOPPED));
-    if (!a->n)
-        a->project = project_name_of(b.prefix);
-    return a->step ? "batch.update" : starts ? "batch.resume" : "batch.stop";
-}
-
 /* ---- routes ---- */
 
 static const char *secret_action(struct action *a, const struct secret_ask *s, bool proposed)
@@ -326,10 +303,10 @@ static const char *database_action(struct action *a, const struct database_reque
 static const char *change_action(struct action *a, const struct rest_call *rest)
 {
     const struct change_set *c = rest ? rest->change : NULL;
-    const char *id = a->batch ? batch_action(a, rest) : NULL;
+    const char *id = NULL;
     if (c && c->draft && c->draft->id)
         a->draft = c->draft->id;
-    if (!id && (a->rollout || (rest && rest->rollout)))
+    if (a->rollout || (rest && rest->rollout))
         id = rollout_action(a, rest);
     if (!id && (a->draft || (c && c->draft)))
         id = draft_action(a, c);

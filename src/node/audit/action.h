@@ -18,14 +18,14 @@ struct action {
     size_t n, deletions;
     struct span names[AUDIT_OBJECTS_MAX], object, environment, project;
     struct span actor, tail; /* the subject and the end of the sentence */
-    int64_t draft, rollout, batch;
+    int64_t draft, rollout;
     struct span author, *approvers; /* of the draft */
     size_t n_approvers;
     bool step; /* The record is a part of an action that has another record. */
     bool raw;  /* A client chose the keys, so the server's records mean nothing. */
     bool range, vault_login, names_project;
     /* What the keys have shown: the first key of the server's own records, and
-     * the new state of a rollout or batch. */
+     * the new state of a rollout. */
     struct span other, state;
     bool deletes, issues_token, touches_token;
 };

@@ -322,8 +322,7 @@ void audit_log_internal_write_with_fields(struct node *n, const struct request *
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
-    if (strcmp(protocol, "batch") != 0) /* A batch runs as the user who asked for it. */
-        note->user = SPAN("confman");
+    note->user = SPAN("confman");
     describe(n, note, NULL, request_name(r->type), r, SPAN_NONE, true);
     note->is_attempt = r->type == REQUEST_TXN;
     if (r->type == REQUEST_TXN)

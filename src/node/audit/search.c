@@ -109,8 +109,8 @@ static bool has_prefix(const struct audit_query *q, const struct jdoc *line, str
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
     bool named = is_about(line, q->text, arena) || has_short_name(line, q->project, q->text);
-    /* The step of a batch is the only record of most of its configs, so a search for a name inside
-     * the batch's folder needs it. */
+    /* Release 0.4 wrote a large change in steps, which are the only records of most of its configs.
+     * So a search for a name inside its folder needs them. */
     struct span name = q->prefix.len ? q->prefix : q->text;
     bool inside = name.len && name.data[name.len - 1] != '/' && jdoc_get(line, "batch");
     return (!q->brief || q->previews || !jdoc_get_bool(line, "dry_run")) &&

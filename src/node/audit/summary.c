@@ -175,10 +175,7 @@ static void put_objects(struct buf *b, const struct action *a, struct span noun,
 
 static void put_rest(struct buf *b, const struct action *a, struct span noun, struct span object)
 {
-    int64_t id = span_is(noun, "draft")     ? a->draft
-                 : span_is(noun, "rollout") ? a->rollout
-                 : span_is(noun, "batch")   ? a->batch
-                                            : -1;
+    int64_t id = span_is(noun, "draft") ? a->draft : span_is(noun, "rollout") ? a->rollout : -1;
     if (id >= 0) {
         buf_format(b, id ? " %.*s %lld" : " a %.*s", SPAN_ARG(noun), (long long)id);
         buf_text(b, a->n ? ":" : "");
@@ -188,10 +185,6 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
         put_objects(b, a, noun, object);
     }
     put_text(b, a->tail, AUDIT_KEY_BYTES_MAX, "\\");
-    if (a->batch && !span_is(noun, "batch"))
-        buf_format(b, ", as batch %lld", (long long)a->batch);
-    else if (a->batch && a->draft)
-        buf_format(b, ", for draft %lld", (long long)a->draft);
     put_after(b, ", proposed by ", a->author);
     for (size_t i = 0; i < a->n_approvers; i++)
         put_after(b, i ? " and " : ", approved by ", a->approvers[i]);
@@ -212,11 +205,10 @@ void summary_set(struct summary *s, const struct action *a)
     put_field(b, ",\"environment\":\"", a->environment);
     if (a->project.len && (a->names_project || project_exists(a->kv, a->project)))
         put_field(b, ",\"project\":\"", a->project);
-    const int64_t ids[] = { a->draft, a->rollout, a->batch };
-    for (size_t i = 0; i < 3; i++)
-        if (ids[i])
-            buf_format(b, ",\"%s\":%lld", (const char *[]){ "draft", "rollout", "batch" }[i],
-                       (long long)ids[i]);
+    if (a->draft)
+        buf_format(b, ",\"draft\":%lld", (long long)a->draft);
+    if (a->rollout)
+        buf_format(b, ",\"rollout\":%lld", (long long)a->rollout);
     put_field(b, ",\"author\":\"", a->author);
     put_list(b, ",\"approvers\":[\"", a->approvers, a->n_approvers);
     s->actor_at = b->len;

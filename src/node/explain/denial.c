@@ -360,8 +360,7 @@ static bool has_stored_keys(const struct rest_call *rest)
 {
     if (rest->route == ROUTE_TXN || rest->route == ROUTE_IMPORT)
         return rest->change && rest->change->services; /* An instance can replace another one. */
-    return rest->change || rest->rollout || rest->route == ROUTE_BATCH ||
-           rest->route == ROUTE_CONFLICT;
+    return rest->change || rest->rollout || rest->route == ROUTE_CONFLICT;
 }
 
 const char *explain_rest_denial(struct call *call)

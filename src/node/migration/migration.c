@@ -5,6 +5,7 @@
 #include "core/txn/txn.h"
 #include "node/audit/audit.h"
 #include "node/host/host.h"
+#include "node/migration/migration_int.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
 
@@ -42,6 +43,15 @@ static bool is_due(struct node *n)
            replica_is_caught_up_leader(n) && replica_is_home_region_leader(n);
 }
 
+/* Returns the name of a migration that has work left, or NULL. */
+static const char *plan_next(struct node *n, struct txn *t, struct span *author)
+{
+    if (machine_supports(&n->machine, FEATURE_MIGRATED))
+        return NULL;
+    const struct subsystem *busy = subsystems_migrate(n, t);
+    return busy ? busy->name : migrate_batches(n, t, author) ? "batches" : NULL;
+}
+
 static bool step(struct node *n)
 {
     struct migration *m = n->state.migration;
@@ -52,9 +62,9 @@ static bool step(struct node *n)
         return false;
     }
     struct txn t = { .arena = &n->turn };
-    const struct subsystem *busy =
-        machine_supports(&n->machine, FEATURE_MIGRATED) ? NULL : subsystems_migrate(n, &t);
-    m->step = busy ? busy->name : "last";
+    struct span author = SPAN("migration");
+    const char *busy = plan_next(n, &t, &author);
+    m->step = busy ? busy : "last";
     if (busy && !t.n_ops) {
         m->step = NULL; /* It waits for data, so the next tick asks again. */
         return false;
@@ -66,7 +76,7 @@ static bool step(struct node *n)
         txn_put(&t, keys_prefix(KEYS_MIGRATED), &version);
     }
     struct request r = txn_to_request(&t, true);
-    r.author = SPAN("migration");
+    r.author = author;
     enum err e = replica_propose(n, &r, NULL, 0);
     if (e != ERR_OK) {
         retry_later(m, e);

@@ -2,6 +2,8 @@
 #include <stddef.h>
 #include "base/check.h"
 #include "api/rest/change/timeline.h"
+#include "core/region/outage.h"
+#include "core/region/table/table.h"
 #include "node/rest/rest_int.h"
 
 enum {
@@ -50,6 +52,11 @@ static void respond(struct timeline_scan *x)
     struct http_answer a;
     if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_add_journal_entries(x->timeline, call->node->machine.journal);
+    const struct regions *regions = call->node->machine.regions;
+    call->rest->timeline->undoes_by_time =
+        regions &&
+        (region_home_moved_ms(regions, KEYS_RESERVED) ||
+         region_get_key_placement(regions, keys_prefix(KEYS_CONFIG)).may == REGION_ELSEWHERE);
     rest_respond_timeline(call->rest->timeline, x->timeline, call->node->machine.kv, &call->arena,
                           &a);
     call->reports_age = true;

@@ -144,8 +144,7 @@ static void forward_again(struct routing_call_state *x)
 static bool retry_after_catalog_is_published(struct routing_call_state *x)
 {
     enum { PUBLISHED_MS = 1500 };
-    if (!x->answer || x->answer->problem != ERR_ROUTE_NOWHERE || x->awaited_catalog || x->hops ||
-        (x->call->rest && x->call->rest->route == ROUTE_BATCH))
+    if (!x->answer || x->answer->problem != ERR_ROUTE_NOWHERE || x->awaited_catalog || x->hops)
         return false;
     x->awaited_catalog = true;
     routing_wait_until(x, is_stopping, PUBLISHED_MS, forward_again);
@@ -393,7 +392,8 @@ static void classify_rest(struct routing_call_state *x)
 {
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
-    x->forwardable = !x->reads || wants_home(x->call);
+    /* The ID of a batch holds a revision of the home region. */
+    x->forwardable = !x->reads || wants_home(x->call) || c->route == ROUTE_BATCH;
     x->given_up = SPAN_NONE;
     if (rest_route_accesses_home_region_data(c))
         session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);

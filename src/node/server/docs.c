@@ -89,8 +89,8 @@ static const char *const error_meanings[ERR_COUNT] = {
          "them. Run `confman region accept-clock`."),
     [ERR_MESH_PROOF] = ("The caller may not get a certificate for this service. Either the "
                         "credential was rejected, or the service is not admitted to the mesh."),
-    [ERR_BATCH_STOPPED] = ("The batch is partly applied, because one change was refused. Resume "
-                           "the batch or undo it."),
+    [ERR_BATCH_STOPPED] = ("A change that is written in parts is partly applied. Remove the cause, "
+                           "and repeat the request to finish it."),
     [ERR_FLAG_OVERRIDE] = ("The home region is unavailable. Until it returns, this region can only "
                            "switch existing flags off, with `confman flag disable`."),
     [ERR_JOIN_CONFLICT] = ("The new member or region does not fit the cluster, for example because "

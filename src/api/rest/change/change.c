@@ -154,6 +154,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     const struct change_set *c = call->change;
     struct jsonw *w = http_begin_json_response(arena);
     counts_write(w, c, reply->revision, arena);
+    batch_write_id(w, call, kv, reply->revision);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
@@ -286,6 +287,8 @@ void rest_respond_change_applied(const struct rest_call *call, const struct kv *
                                  const struct reply *reply, struct arena *arena,
                                  struct http_answer *out)
 {
+    if (batch_respond_done(call, kv, reply->revision, arena, out))
+        return;
     if (call->change->draft)
         draft_changed(call, kv, arena, out);
     else

@@ -146,6 +146,14 @@ const char *flag_replacement_warning(const struct rest_call *call, const struct 
 bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct arena *arena,
                            struct http_answer *out);
 
+enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_call *call,
+                   const char **detail) MUST_CHECK;
+/* Writes the field "batch", or the response to wait=false, for programs that were written for
+ * release 0.4. Both do nothing unless the written change was large. */
+void batch_write_id(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
+                    int64_t revision);
+bool batch_respond_done(const struct rest_call *call, const struct kv *kv, int64_t revision,
+                        struct arena *arena, struct http_answer *out);
 enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                        const char **detail) MUST_CHECK;
 
@@ -173,6 +181,6 @@ bool format_read(struct span name, enum rest_format *out);
 enum err change_dry_run_read(struct rest_call *call, struct span value,
                              const char **detail) MUST_CHECK;
 
-/* Empties c->environment unless the query names one. A stored draft or batch has its own. */
+/* Empties c->environment unless the query names one. A stored draft has its own. */
 enum err change_clear_implicit_environment(const struct http_request *http, struct change_set *c,
                                            struct arena *arena);

@@ -139,6 +139,8 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     c->verb = "Roll back";
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
+    if (e == ERR_OK && (jdoc_get(body, "undo") || jdoc_get(body, "batch")))
+        return undo_call(body, arena, call, detail);
     if (e == ERR_OK)
         e = change_members(body, members, arena, detail);
     if (e == ERR_OK)

@@ -1,5 +1,5 @@
 /* /v1/timeline lists what changed around a point in time. An event is either all changes of one
- * revision or batch, or a single occurrence that is not a change of a key. */
+ * revision, or a single occurrence that is not a change of a key. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/timeline.h"
 #include "base/check.h"
@@ -135,6 +135,60 @@ enum err rest_parse_timeline_request(const struct http_request *http, struct are
     return e;
 }
 
+static enum err read_undo_filter(struct timeline_query *q, const struct jdoc *body,
+                                 struct arena *arena, const char **detail)
+{
+    static const char *const names[] = { "project", "environment", "prefix", "key", "kind" };
+    struct span *const fields[] = { &q->project, &q->scope, &q->prefix, &q->name, &q->kinds };
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names) && e == ERR_OK; i++)
+        e = change_text(body, names[i], CONFIG_KEY_MAX, arena, fields[i], detail);
+    if (e != ERR_OK)
+        return e;
+    q->has_scope = q->scope.len || jdoc_get(body, "environment");
+    *detail = "/kind: must be kinds of the timeline, such as config or flag, with commas between";
+    return timeline_change_kind_filter_is_valid(q->kinds) ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static enum err read_undo_target(struct undo *u, const struct jdoc *body, const char **detail)
+{
+    const struct jdoc *target = jdoc_get(body, "undo"), *batch = jdoc_get(body, "batch");
+    *detail = "/undo: must be a revision, or a time like 2026-11-21T09:00:00.123Z";
+    if (jdoc_is(target, JDOC_STRING))
+        return moment_read(target->text, &u->at_ms) ? ERR_OK : ERR_BAD_REQUEST;
+    if (target)
+        return jdoc_to_uint(target, &u->revision) && u->revision ? ERR_OK : ERR_BAD_REQUEST;
+    *detail = "/batch: must be the ID of a batch";
+    if (!jdoc_to_uint(batch, &u->batch) || !u->batch)
+        return ERR_BAD_REQUEST;
+    *detail = "this batch was written in several revisions; roll its prefix back to a time instead";
+    u->revision = batch_revision_of(u->batch);
+    return u->revision ? ERR_OK : ERR_CONFLICT;
+}
+
+enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_call *call,
+                   const char **detail)
+{
+    static const char *const of_undo[] = { "undo", "project", "environment", "prefix",
+                                           "key",  "kind",    "change_log",  NULL };
+    static const char *const of_batch[] = { "batch", "change_log", NULL };
+    struct change_set *c = call->change;
+    struct undo *u = c->undo = ARENA_NEW(arena, struct undo);
+    struct span in_query = u->only.scope = call->names_environment ? c->environment : SPAN_NONE;
+    c->plan = undo_plan;
+    c->gathers = call->names_environment = true;
+    change_read_first(call, arena);
+    enum err e = change_members(body, jdoc_get(body, "undo") ? of_undo : of_batch, arena, detail);
+    if (e == ERR_OK)
+        e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
+    if (e == ERR_OK)
+        e = read_undo_filter(&u->only, body, arena, detail);
+    if (e == ERR_OK && in_query.len && !span_equal(in_query, u->only.scope))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "the query and the body name different environments; give only one");
+    return e == ERR_OK ? read_undo_target(u, body, detail) : e;
+}
+
 /* ---- responses ---- */
 
 static const char *scope_name(const struct timeline_change *c)
@@ -156,47 +210,37 @@ static void write_change(struct jsonw *w, const struct timeline_change *c, const
     jsonw_put_text_if_set(w, "about", c->more);
     if (!c->line && c->row == KEYS_FLAG && c->action == TIMELINE_CHANGED) {
         struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), c->scope, SPAN("/"), c->name);
-        bool known = kv_versions(kv, key, c->revision, v, 2) == 2;
+        bool known = kv_versions(kv, key, c->place.revision, v, 2) == 2;
         bool off = known && flagset_is_flag_switched_off(kv_value(v[0]), arena);
         if (known && off != flagset_is_flag_switched_off(kv_value(v[1]), arena))
             jsonw_put_string(w, "switched", off ? "off" : "on");
     }
     jsonw_put_number_if_set(w, "version", c->version);
-    if (c->revision > c->place.revision)
-        jsonw_put_number(w, "revision", c->revision);
     jsonw_object_end(w);
 }
 
-/* True if the event can be undone: it changed only configs or only flags, all in one environment,
- * and none of them has changed since. The response then includes a body for /v1/rollback. */
-static bool undoable(const struct timeline_change *c, size_t n)
-{
-    bool good = c->place.revision > 1 && n <= TIMELINE_LISTED_MAX &&
-                (c->row == KEYS_CONFIG || c->row == KEYS_FLAG);
-    for (size_t i = 0; i < n && good; i++)
-        good = !c[i].line && c[i].newest && c[i].row == c->row && span_equal(c[i].scope, c->scope);
-    return good;
-}
-
-static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t n)
+/* Writes the body for /v1/rollback. It has the query's filters, so that it undoes only what the
+ * event shows. */
+static void write_undo(struct jsonw *w, const struct timeline_query *query,
+                       const struct timeline_change *c)
 {
     jsonw_put_object(w, "undo");
-    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind_name(c)));
-    jsonw_put_text_if_set(w, "environment", c->scope);
-    jsonw_put_number(w, "revision", c->place.revision - 1);
-    jsonw_put_array(w, "keys");
-    for (size_t i = 0; i < n; i++)
-        jsonw_text(w, c[i].name);
-    jsonw_array_end(w);
+    if (query->undoes_by_time)
+        jsonw_put_time(w, "undo", c->written_ms);
+    else
+        jsonw_put_number(w, "undo", c->place.revision);
+    jsonw_put_text_if_set(w, "project", query->project);
+    jsonw_put_text_if_set(w, "environment", query->scope);
+    jsonw_put_text_if_set(w, "prefix", query->prefix);
+    jsonw_put_text_if_set(w, "key", query->name);
+    jsonw_put_text_if_set(w, "kind", query->kinds);
     jsonw_object_end(w);
 }
 
-static void write_event(struct jsonw *w, const struct timeline_change *c, size_t n,
-                        const struct kv *kv, struct arena *arena)
+static void write_event(struct jsonw *w, const struct timeline_query *query,
+                        const struct timeline_change *c, size_t n, const struct kv *kv,
+                        struct arena *arena)
 {
-    bool batched = c->origin && c->origin->batch;
-    size_t listed = n < TIMELINE_LISTED_MAX ? n : TIMELINE_LISTED_MAX;
-    size_t total = batched ? c->origin->seen : n;
     jsonw_object(w);
     jsonw_put_time(w, "time", c->place.at_ms);
     if (timeline_change_was_late(c))
@@ -206,27 +250,20 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     jsonw_put_text_if_set(w, "change_log", c->why);
     origin_write_json(w, c->origin, kv, arena);
     jsonw_put_array(w, "changes");
-    for (size_t i = 1; i <= listed; i++) /* lists the changes oldest first */
+    for (size_t i = 1; i <= n; i++) /* lists the changes oldest first */
         write_change(w, &c[n - i], kv, arena);
     jsonw_array_end(w);
-    jsonw_put_number_if_set(w, "more", (int64_t)(total - listed));
-    if (batched) {
-        jsonw_put_object(w, "undo");
-        jsonw_put_number(w, "batch", c->origin->batch);
-        jsonw_object_end(w);
-    } else if (undoable(c, n)) {
-        write_undo(w, c, n);
-    }
+    jsonw_put_number_if_set(w, "more", c->event ? (int64_t)(c->event->total - n) : 0);
+    if (c->event && c->event->has_undoable && !c->event->excludes_undo)
+        write_undo(w, query, c);
     jsonw_object_end(w);
 }
 
-/* Returns how many changes at the start of `c` belong to one timeline event, because they have the
- * same revision and time. The result is at least 1. */
+/* Returns how many changes at the start of `c` belong to one event, which is at least 1. */
 static size_t event_size(const struct timeline_change *c, size_t left)
 {
     size_t n = 1;
-    while (n < left && !c->line && !c[n].line && c->place.revision &&
-           c[n].place.revision == c->place.revision && c[n].place.at_ms == c->place.at_ms)
+    while (n < left && c->event && c[n].event == c->event)
         n++;
     return n;
 }
@@ -245,7 +282,7 @@ void rest_respond_timeline(const struct timeline_query *query, struct timeline *
             /* The scan hit its limit, so the last event may lack some changes. Leave it for the
              * next page. */
             break;
-        write_event(w, c + at, size, kv, arena);
+        write_event(w, query, c + at, size, kv, arena);
     }
     jsonw_array_end(w);
     if (at < n || cut) {

@@ -1,5 +1,5 @@
-/* transaction: REST requests that change several keys, namely transactions, imports, rollbacks,
- * drafts and batches. */
+/* transaction: REST requests that change several keys, namely transactions, imports, rollbacks
+ * and drafts. */
 #pragma once
 #include "api/rest/rest.h"
 
@@ -35,6 +35,11 @@ const char *rest_check_named_environments(const struct rest_call *call, const st
                                           struct arena *arena);
 const char *rest_check_planned_environments(const struct rest_call *call, const struct kv *kv,
                                             struct arena *arena);
+
+/* Lists the set's items as POST /v1/txn takes them. `pinned` makes each fail if its key changes
+ * first. Errors: ERR_BODY_TOO_LARGE, ERR_BODY_NOT_JSON. */
+enum err change_list_items(const struct change_set *c, bool pinned, struct arena *arena,
+                           struct jdoc **out) MUST_CHECK;
 
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {

@@ -5,6 +5,7 @@
  * route. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
+#include "api/rest/change/transaction.h"
 #include "base/format.h"
 #include "base/text.h"
 
@@ -89,8 +90,8 @@ static void write_item(struct jsonw *w, const struct change *x, bool pinned, str
     jsonw_object_end(w);
 }
 
-static enum err list_changes(const struct change_set *c, bool pinned, struct arena *arena,
-                             struct jdoc **out)
+enum err change_list_items(const struct change_set *c, bool pinned, struct arena *arena,
+                           struct jdoc **out)
 {
     struct jdoc_fault fault;
     struct jsonw w;
@@ -160,7 +161,8 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
                            "a rollout can have at most 120 changes, or 60 with a change_log; roll "
                            "out fewer at once");
     /* A switched flag and a confirmed plan depend on the stored values. */
-    enum err e = list_changes(planned, call->flag_switch || planned->if_plan.len, arena, &list);
+    enum err e =
+        change_list_items(planned, call->flag_switch || planned->if_plan.len, arena, &list);
     if (e != ERR_OK)
         return http_refuse(detail, e,
                            e == ERR_BODY_TOO_LARGE

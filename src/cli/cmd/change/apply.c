@@ -67,8 +67,11 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
     path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    path_query(&path, "parts", option_flag(o, "parts") ? "true" : NULL);
+    struct options patient = *o;
+    patient.patient = true;
     int status = cli_change_way(o) ? cli_submit_change(o, &path, body)
-                                   : door_write(o, &path, body, o->json, &a);
+                                   : door_write(&patient, &path, body, o->json, &a);
     if (status == EXIT_DONE && a) {
         print_answer(a);
         cli_print_change_result_warnings(o, a);
@@ -104,6 +107,8 @@ bool cli_is_directory(const char *path)
 static int apply_path(const struct options *o, struct arena *arena)
 {
     static const char *const for_directory[] = { "plan", "commit" };
+    if (cli_is_directory(o->args[0]) && option_flag(o, "parts"))
+        return cli_error(EXIT_USAGE, "apply: a directory is one change, so --parts needs a file");
     if (cli_is_directory(o->args[0]))
         return option_given(o, "environment")
                    ? cli_error(EXIT_USAGE, "apply: the files of a directory name their "
@@ -153,7 +158,7 @@ static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now, &opt_commit, &opt_plan, &opt_prune, &opt_draft, &opt_rollout,
-                   &opt_wait },
+                   &opt_wait, &opt_parts },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };

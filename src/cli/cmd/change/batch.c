@@ -1,11 +1,8 @@
-/* `confman batch`: imports and rollbacks that take more than one transaction. */
-#include <string.h>
+/* `confman batch`, for scripts that were written for release 0.4. */
 #include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/options.h"
-#include "cli/output.h"
-#include "cli/request.h"
 #include "cli/table.h"
 
 static const struct column columns[] = {
@@ -37,59 +34,28 @@ static void print_batches(const json_t *answer)
     table_print(columns, NULL, json_object_get(answer, "items"), batch_cells);
 }
 
-static int undo_batch(const struct options *o, int64_t id)
+static void print_batch(const json_t *answer)
 {
-    struct buf path, body;
-    struct jsonw w;
-    buf_open(&path, &cli_heap);
-    buf_open(&body, &cli_heap);
-    buf_text(&path, "/v1/rollback");
-    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
-    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
-    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
-    jsonw_open(&w, &body);
-    jsonw_object(&w);
-    jsonw_put_number(&w, "batch", id);
-    jsonw_put_string_if_set(&w, "change_log", option_text(o, "change-log"));
-    jsonw_object_end(&w);
-    int status = cli_run_bulk_write(o, &path, buf_all(&body));
-    buf_close(&path);
-    buf_close(&body);
-    return status;
+    table_print_single_row(columns, answer, batch_cells);
 }
 
-static int run_batch(const struct options *o, struct arena *arena)
+static int undo_batch(const struct options *o, struct arena *arena)
 {
-    const char *verb = o->args[0];
     int64_t id = 0;
-    int status;
-    (void)arena;
     if (!options_number(o->args[1], &id) || id < 1)
         return cli_report_usage_error(o);
-    if (strcmp(verb, "undo") == 0)
-        return undo_batch(o, id);
-    bool resume = strcmp(verb, "resume") == 0;
-    json_t *a =
-        cli_send_batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
-    if (status == EXIT_DONE && a && resume)
-        status = cli_poll_batch_until_finished(o, &a);
-    if (status == EXIT_DONE && a && (resume || o->json))
-        cli_print_batch_result(o, a);
-    else if (status == EXIT_DONE && a)
-        table_print_single_row(columns, a, batch_cells);
-    json_decref(a);
-    return status;
+    return cli_undo(o, json_pack("{sI}", "batch", (json_int_t)id), arena);
 }
-
-/* ---- confman batch ---- */
 
 static const struct cli_verb batch_verbs[] = {
     { "list", VERB_READS, .method = "GET", .path = "/v1/batches", .print = print_batches,
-      .text = "list imports and rollbacks that took more than one transaction" },
-    { "show ID", VERB_READS, run_batch, .text = "show the progress of a batch" },
-    { "resume ID", VERB_WRITES, run_batch, .text = "resume a stopped batch",
+      .text = "list the batches that release 0.4 has stored" },
+    { "show ID", VERB_READS, .method = "GET", .path = "/v1/batches/#1", .print = print_batch,
+      .text = "show the state of a batch" },
+    { "resume ID", VERB_WRITES, .method = "POST", .path = "/v1/batches/#1:resume",
+      .print = print_batch, .text = "name the draft that has the rest of a stopped batch",
       .would = "resume batch $1" },
-    { "undo ID", VERB_WRITES, run_batch, .text = "revert the changes of a batch",
+    { "undo ID", VERB_WRITES, undo_batch, .text = "undo the change that got this batch ID",
       .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now,
                    &opt_draft } },
     { 0 },
@@ -97,10 +63,10 @@ static const struct cli_verb batch_verbs[] = {
 
 const struct cli_command batch_command = {
     .name = "batch",
-    .group = GROUP_CONFIGS,
-    .summary = "show, resume or undo a large import or rollback",
-    .text = "a batch is an import or rollback that needs more than one transaction; show its "
-            "progress, resume it after a stop, or revert its changes",
-    .example = "confman batch undo 3 --dry-run",
+    .group = GROUP_OTHERS,
+    .summary = "for scripts of release 0.4",
+    .text = "release 0.4 wrote a large change in steps, as a batch. It is now one revision, so use "
+            "confman timeline and confman undo",
+    .example = "confman batch list",
     .verbs = batch_verbs,
 };

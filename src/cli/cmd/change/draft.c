@@ -11,7 +11,6 @@
 #include "cli/request.h"
 #include "cli/table.h"
 
-enum { ONE_TXN_CHANGES = 120 };
 
 static const char *text_in(const json_t *o, const char *name)
 {
@@ -61,8 +60,7 @@ static void print_rollback(const json_t *d)
 static void print_heading(const json_t *d)
 {
     print_template("Draft {id}: {title}\nauthor: {author} (edit {edit}, revision {revision})\n", d);
-    bool runs = json_object_get(d, "batch") && strcmp(text_in(d, "state"), "rolling") == 0;
-    print_template(runs ? "state: being published, as batch {batch}\n" : "state: {state}\n", d);
+    print_template("state: {state}\n", d);
     if (json_object_get(d, "changed"))
         print_template("changes: {changed} ({added} added, {removed} removed)\n", d);
 }
@@ -148,20 +146,6 @@ static int read_proposal(const struct options *o, struct cli_request *r)
     return status;
 }
 
-static int get_draft(const struct options *o, const struct cli_request *r, json_t **out)
-{
-    struct options current = *o;
-    struct span target = buf_all(&r->path);
-    struct buf path;
-    current.consistency = "home"; /* A member that lags may not have the draft yet. */
-    buf_open(&path, &cli_heap);
-    struct span action = span_cut(&target, '?');
-    buf_span(&path, span_cut(&action, ':'));
-    int status = door_read(&current, "GET", &path, SPAN_NONE, out);
-    buf_close(&path);
-    return status;
-}
-
 static int run_list(const struct options *o, struct arena *arena)
 {
     json_t *items = json_array(), *all = json_pack("{s:o}", "items", items), *page;
@@ -190,26 +174,6 @@ static int run_list(const struct options *o, struct arena *arena)
     return status;
 }
 
-/* Publishes the draft. A terminal gets the progress of its batch, if it needs one. */
-static int publish(const struct options *o, struct cli_request *r, json_t **out)
-{
-    json_t *a = NULL;
-    bool watched = isatty(STDERR_FILENO) && !o->json && !o->dry_run;
-    int status = watched ? get_draft(o, r, &a) : EXIT_DONE;
-    bool large = jsonr_get_integer(a, "change_count") > ONE_TXN_CHANGES;
-    json_decref(a);
-    if (status != EXIT_DONE || !large)
-        return status == EXIT_DONE ? request_send(o, r, out) : status;
-    path_query(&r->path, "wait", "false");
-    status = door_read(o, "POST", &r->path, SPAN_NONE, &a);
-    if (status == EXIT_DONE && json_object_get(a, "left"))
-        status = cli_poll_batch_until_finished(o, &a);
-    json_decref(a);
-    if (status == EXIT_DONE && (status = get_draft(o, r, out)) == EXIT_DONE)
-        print_draft(*out);
-    return status;
-}
-
 static int run_publish(const struct options *o, struct arena *arena)
 {
     struct cli_request r;
@@ -218,7 +182,7 @@ static int run_publish(const struct options *o, struct arena *arena)
         return cli_roll_out_draft(o, arena);
     int status = request_open(o, arena, &r);
     if (status == EXIT_DONE)
-        status = publish(o, &r, &a);
+        status = request_send(o, &r, &a);
     request_close(&r);
     if (a) {
         cli_print_change_result_warnings(o, a);
@@ -275,7 +239,7 @@ static const struct cli_verb draft_verbs[] = {
       .options = { &opt_show_revision }, .would = "reject draft $1" },
     { "publish ID", VERB_WRITES, run_publish, .method = "POST",
       .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft, .patient = true,
-      .text = "apply a draft's changes as one transaction, or as a batch if it is large",
+      .text = "apply a draft's changes as one revision",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now, &opt_rollout,
                    &opt_wait },
       .would = "publish draft $1" },

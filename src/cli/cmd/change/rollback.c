@@ -123,14 +123,14 @@ static int send_rollback(const struct options *o, struct buf *path, struct span 
         return cli_submit_change(o, path, body);
     bool by_name =
         !option_flag_if_declared(o, "prefix") && !option_flag_if_declared(o, "everything");
-    int status = cli_send_bulk_write(o, path, body, !by_name, &result);
+    int status = cli_send_bulk_write(o, path, body, &result);
     int64_t changed = jsonr_get_integer(result, "changed");
     if (status == EXIT_DONE && by_name)
         status = check_names(o, changed);
     else if (status == EXIT_DONE && !changed && option_flag_if_declared(o, "prefix"))
         status = check_empty_prefix(o);
     if (status == EXIT_DONE && result)
-        cli_print_batch_result(o, result);
+        cli_print_write_result(o, result);
     if (status == EXIT_DONE && by_name)
         warn_of_deletions(o, result);
     else if (status == EXIT_DONE && jsonr_get_integer(result, "removed"))
@@ -220,7 +220,8 @@ static const struct cli_verb rollback_verbs[] = {
     { "REVISION|TIME|vVERSION [KEY...]", VERB_WRITES, run_rollback,
       .names = { NAMES_CONFIG, .arg = 1 },
       .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
-                   &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
+                   &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
+                   &opt_parts } },
     { 0 },
 };
 

@@ -1,7 +1,8 @@
-/* `confman timeline`: lists all changes around a point in time, newest first. */
+/* `confman timeline` lists all changes around a point in time, and `confman undo` reverts one. */
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
+#include "cli/changes.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -100,22 +101,14 @@ static void append_shell_word(const char *text, struct buf *out)
     buf_u8(out, '\'');
 }
 
-/* False if a key contains control characters, which cannot be copied from a terminal, or if it
- * could be read as an option. */
-static bool can_be_typed(const json_t *keys)
+/* False if the text has control characters, which cannot be copied from a terminal, or if it could
+ * be read as an option. */
+static bool can_be_typed(const char *text)
 {
-    size_t i;
-    json_t *key;
-    json_array_foreach(keys, i, key)
-    {
-        const char *s = json_string_value(key);
-        if (!s || s[0] == '-')
+    for (const char *s = text; *s; s++)
+        if ((unsigned char)*s < ' ' || *s == 127)
             return false;
-        for (; *s; s++)
-            if ((unsigned char)*s < ' ' || *s == 127)
-                return false;
-    }
-    return true;
+    return text[0] != '-';
 }
 
 /* Begins a further row of an event, and returns the buffer of its text. The other cells are blank
@@ -135,44 +128,32 @@ static void end_detail(struct table *t)
 
 static void add_undo(struct table *t, const json_t *undo)
 {
-    const json_t *keys = json_object_get(undo, "keys");
-    size_t i;
-    json_t *key;
-    if (!undo || strcmp(jsonr_get_string(undo, "kind"), "config") != 0 || !can_be_typed(keys))
+    static const char *const filters[] = { "prefix", "project", "environment", "kind" };
+    const char *time = jsonr_get_string(undo, "undo");
+    if (!json_object_get(undo, "undo") || json_object_get(undo, "key") ||
+        !can_be_typed(jsonr_get_string(undo, "prefix")))
         return;
     struct buf *out = begin_detail(t);
-    buf_format(out, "undo: confman rollback %lld", jsonr_get_integer(undo, "revision"));
-    json_array_foreach(keys, i, key)
-    {
-        buf_u8(out, ' ');
-        append_shell_word(json_string_value(key), out);
-    }
-    buf_format(out, " --environment ");
-    append_shell_word(jsonr_get_string(undo, "environment"), out);
-    end_detail(t);
-}
-
-/* Adds a row that says how to undo an event which changed too many keys to list them. */
-static void add_undo_advice(struct table *t, const json_t *e)
-{
-    const char *kind = jsonr_get_string(json_array_get(json_object_get(e, "changes"), 0), "kind");
-    if (strcmp(kind, "config") != 0 && strcmp(kind, "flag") != 0)
-        return;
-    if (json_object_get(e, "batch"))
-        buf_format(begin_detail(t), "undo: confman batch undo %lld", jsonr_get_integer(e, "batch"));
+    if (time[0])
+        buf_format(out, "undo: confman undo %s", time);
     else
-        buf_format(begin_detail(t),
-                   "to undo it, see confman batch list, or roll its prefix back to revision %lld",
-                   jsonr_get_integer(e, "revision") - 1);
+        buf_format(out, "undo: confman undo %lld", jsonr_get_integer(undo, "undo"));
+    for (size_t i = 0; i < sizeof(filters) / sizeof(*filters); i++) {
+        if (!json_object_get(undo, filters[i]))
+            continue;
+        if (i)
+            buf_format(out, " --%s", filters[i]);
+        buf_u8(out, ' ');
+        append_shell_word(jsonr_get_string(undo, filters[i]), out);
+    }
     end_detail(t);
 }
 
-/* Appends "import of 500 changes, such as flag prod/a created, version 1". */
+/* Appends "500 changes, such as flag prod/a created, version 1". */
 static void append_summary(const json_t *e, struct buf *out)
 {
     const json_t *changes = json_object_get(e, "changes");
-    const char *kind = jsonr_get_string(e, "batch_kind");
-    buf_format(out, "%s%s%lld changes, such as ", kind, kind[0] ? " of " : "",
+    buf_format(out, "%lld changes, such as ",
                (long long)json_array_size(changes) + jsonr_get_integer(e, "more"));
     append_change(json_array_get(changes, 0), out);
 }
@@ -225,8 +206,6 @@ static void add_event(struct table *t, const json_t *e)
         end_detail(t);
     }
     add_review_and_reason(t, e);
-    if (large || json_object_get(e, "batch"))
-        add_undo_advice(t, e);
     add_undo(t, json_object_get(e, "undo"));
 }
 
@@ -336,4 +315,65 @@ const struct cli_command timeline_command = {
             "quotas. For retention, see docs/configs/history.md",
     .example = "confman timeline --around 03:12 --prefix payments/",
     .verbs = timeline_verbs,
+};
+
+/* ---- confman undo ---- */
+
+int cli_undo(const struct options *o, json_t *body, struct arena *arena)
+{
+    struct buf path, text;
+    buf_open(&path, arena->alloc);
+    buf_open(&text, arena->alloc);
+    buf_text(&path, "/v1/rollback");
+    path_query(&path, "dry_run", option_flag(o, "dry-run") ? "true" : NULL);
+    path_query(&path, "confirm", option_flag(o, "confirm") ? "true" : NULL);
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    const char *reason = option_text(o, "change-log");
+    bool is_text =
+        body && (!reason || !json_object_set_new(body, "change_log", json_string(reason)));
+    if (is_text)
+        jsonr_write_lossless(body, &text);
+    int status = is_text ? cli_run_bulk_write(o, &path, buf_all(&text))
+                         : cli_error(EXIT_USAGE, "undo: an argument is not UTF-8 text");
+    json_decref(body);
+    buf_close(&path);
+    buf_close(&text);
+    return status;
+}
+
+static int run_undo(const struct options *o, struct arena *arena)
+{
+    const char *const names[] = { "prefix", "project", "environment", "kind" };
+    const char *const values[] = { o->n_args > 1 ? o->args[1] : NULL, o->project,
+                                   option_text(o, "environment"), option_text(o, "kind") };
+    int64_t revision;
+    json_t *body = options_number(o->args[0], &revision)
+                       ? json_pack("{sI}", "undo", (json_int_t)revision)
+                       : json_pack("{ss}", "undo", o->args[0]);
+    for (size_t i = 0; body && i < sizeof(names) / sizeof(*names); i++) {
+        if (!values[i] || !json_object_set_new(body, names[i], json_string(values[i])))
+            continue;
+        json_decref(body);
+        body = NULL;
+    }
+    return cli_undo(o, body, arena);
+}
+
+static const struct cli_verb undo_verbs[] = {
+    { "REVISION|TIME [PREFIX]", VERB_WRITES, run_undo, .names = { NAMES_ANY, .arg = 1 },
+      .options = { &opt_timeline_environment, &opt_timeline_kind, &opt_change_log, &opt_dry_run,
+                   &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
+                   &opt_parts } },
+    { 0 },
+};
+
+const struct cli_command undo_command = {
+    .name = "undo",
+    .group = GROUP_CONFIGS,
+    .summary = "undo one change of the timeline",
+    .text = "restore the configs, flags, segments, schemas and environments that one revision "
+            "changed, as a new change. It fails if one of them has changed again, unless you give "
+            "--force. confman timeline prints this command for each change",
+    .example = "confman undo 120 --dry-run",
+    .verbs = undo_verbs,
 };

@@ -260,6 +260,13 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     add_put(c, draft_key(arena, id, ""), &b, arena);
 }
 
+int64_t draft_add_unchecked(struct change_set *c, const struct kv *kv, struct arena *arena)
+{
+    int64_t id = next_number(c, kv, 0, arena);
+    put_record(c, id, NULL, kv, arena);
+    return id;
+}
+
 /* ---- actions ---- */
 
 bool draft_matches_environment(const struct draft *d, struct span environment)
@@ -924,7 +931,7 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
     enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
         change_outcome_set_error(out, ERR_DRAFT_STATE,
-                                 d->batch ? "it is being published: wait for its batch"
+                                 d->batch ? "release 0.4 is publishing it: finish the upgrade"
                                           : "it is being rolled out: abort the rollout first");
     else
         change_outcome_set_error(out, e, NULL);

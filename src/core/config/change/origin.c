@@ -1,17 +1,9 @@
-/* Indexes drafts and batches by the transactions that wrote their changes; see origin.h. */
+/* Indexes drafts by the transactions that wrote their changes; see origin.h. */
 #include "core/config/change/origin.h"
 #include "base/check.h"
 #include "base/number.h"
-#include "core/config/change/batch.h"
 
-enum { DRAFT_ID_DIGITS = 16, BATCHES_MAX = BATCHES_KEPT + BATCHES_RUNNING_MAX };
-
-void origins_open(struct origins *o, struct alloc *alloc)
-{
-    *o = (struct origins){ .batches = NULL };
-    arena_open(&o->arena, alloc);
-    map_open(&o->by_write, alloc);
-}
+enum { DRAFT_ID_DIGITS = 16 };
 
 void origins_close(struct origins *o)
 {
@@ -31,19 +23,15 @@ struct origin *origins_find(const struct origins *o, const struct kv_version *v)
     return map_get(&o->by_write, write_id(v));
 }
 
-static struct kv_range_result list_keys(const struct kv *kv, struct kv_range r, struct arena *arena)
-{
-    struct kv_range_result found;
-    enum err e = kv_range(kv, &r, arena, &found);
-    CHECK(e == ERR_OK);
-    return found;
-}
-
-static void load_drafts(struct origins *o, const struct kv *kv, struct arena *scratch)
+void origins_open_drafts(struct origins *o, const struct kv *kv, struct arena *scratch)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT),
                             .range_end = keys_prefix_end(KEYS_DRAFT) };
-    struct kv_range_result found = list_keys(kv, all, scratch);
+    struct kv_range_result found;
+    enum err e = kv_range(kv, &all, scratch, &found);
+    CHECK(e == ERR_OK);
+    arena_open(&o->arena, scratch->alloc);
+    map_open(&o->by_write, scratch->alloc);
     for (size_t i = 0; i < found.n; i++) {
         struct span rest = span_from(kv_key(found.items[i]), all.key.len);
         int64_t id;
@@ -57,60 +45,10 @@ static void load_drafts(struct origins *o, const struct kv *kv, struct arena *sc
     }
 }
 
-static void list_batches(struct origins *o, const struct kv *kv, struct arena *scratch)
-{
-    struct batch *all = ARENA_ARRAY(scratch, struct batch, BATCHES_MAX);
-    size_t n = batch_list(kv, 0, BATCHES_MAX, scratch, all), kept = 0;
-    o->batches = ARENA_ARRAY(&o->arena, int64_t, n + 1);
-    for (size_t i = 0; i < n; i++)
-        if (all[i].draft || !o->drafts_only)
-            o->batches[kept++] = all[i].id;
-    o->batches[kept] = 0;
-}
-
-static void load_batch(struct origins *o, int64_t id, const struct kv *kv, struct arena *scratch)
-{
-    struct batch b;
-    if (!batch_load_metadata_by_id(kv, id, scratch, &b))
-        return;
-    struct kv_range_result steps =
-        list_keys(kv, batch_key_range(BATCH_DONE_KEYS, id, scratch), scratch);
-    struct origin *origin = ARENA_NEW(&o->arena, struct origin);
-    *origin = (struct origin){ .draft = b.draft, .batch = id, .revision = INT64_MAX };
-    for (size_t i = 0; i < steps.n; i++) {
-        map_set(&o->by_write, write_id(steps.items[i]), origin);
-        if (steps.items[i]->mod_revision < origin->revision) {
-            origin->revision = steps.items[i]->mod_revision;
-            origin->at_ms = kv_updated_ms(steps.items[i]);
-        }
-    }
-}
-
-bool origins_load_next(struct origins *o, const struct kv *kv, struct arena *scratch)
-{
-    if (!o->batches) {
-        load_drafts(o, kv, scratch);
-        list_batches(o, kv, scratch);
-        return true;
-    }
-    if (!*o->batches || o->by_write.n >= ORIGIN_WRITES_MAX)
-        return false;
-    load_batch(o, *o->batches++, kv, scratch);
-    return true;
-}
-
-void origins_open_drafts(struct origins *o, const struct kv *kv, struct arena *scratch)
-{
-    origins_open(o, scratch->alloc);
-    o->drafts_only = true;
-    while (origins_load_next(o, kv, scratch))
-        continue;
-}
-
 static const struct kv_version *record_of(const struct origin *origin, const struct kv *kv,
                                           struct arena *arena)
 {
-    return origin && origin->draft ? kv_get(kv, draft_key(arena, origin->draft, ""), 0) : NULL;
+    return origin ? kv_get(kv, draft_key(arena, origin->draft, ""), 0) : NULL;
 }
 
 struct span origin_author(const struct origin *origin, const struct kv *kv, struct arena *arena)
@@ -122,11 +60,6 @@ struct span origin_author(const struct origin *origin, const struct kv *kv, stru
 void origin_write_json(struct jsonw *w, const struct origin *origin, const struct kv *kv,
                        struct arena *arena)
 {
-    struct batch b;
-    if (origin && origin->batch && batch_load_metadata_by_id(kv, origin->batch, arena, &b)) {
-        jsonw_put_number(w, "batch", b.id);
-        jsonw_put_text(w, "batch_kind", b.kind);
-    }
     struct draft d = { .record = record_of(origin, kv, arena) };
     if (!d.record)
         return;

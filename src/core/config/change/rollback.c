@@ -123,27 +123,27 @@ static bool rollback_must_write(const struct change_set *c, const struct kv *kv,
            !project_lists_environment(kv, span_from(key, records.len), arena);
 }
 
-/* Adds the change that restores a key to `was`, its version at the target revision. The parameter
- * `is` is its current version. */
-static void undo(struct rollback_context *u, struct span key, const struct kv_version *was,
-                 const struct kv_version *is)
+void change_set_restore_key(struct change_set *c, const struct kv *kv, struct span key,
+                            const struct kv_version *was, const struct kv_version *is,
+                            struct arena *arena)
 {
-    if (!rollback_must_write(u->c, u->kv, was, is, u->arena))
+    if (!rollback_must_write(c, kv, was, is, arena))
         return;
-    struct change x = { .key = arena_copy(u->arena, key), .deletes = was == NULL };
+    struct change x = { .key = arena_copy(arena, key), .deletes = was == NULL };
     if (was) {
         x.value = kv_value(was);
         x.type = was->type;
     }
-    if (flag_complete_implied(u->c, u->kv, &x, u->arena))
-        *change_set_add_item(u->c, u->arena) = x;
+    if (flag_complete_implied(c, kv, &x, arena))
+        *change_set_add_item(c, arena) = x;
 }
 
 static void undo_each(void *context, struct span rest, const struct kv_version *was,
                       const struct kv_version *is)
 {
+    const struct rollback_context *u = context;
     (void)rest;
-    undo(context, kv_key(was ? was : is), was, is);
+    change_set_restore_key(u->c, u->kv, kv_key(was ? was : is), was, is, u->arena);
 }
 
 static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
@@ -153,7 +153,8 @@ static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
         const struct kv_version *was;
         e = kv_get_from_retained_history(kv, u->c->keys[i], u->c->revision, &was);
         if (e == ERR_OK)
-            undo(u, u->c->keys[i], was, kv_get(kv, u->c->keys[i], 0));
+            change_set_restore_key(u->c, kv, u->c->keys[i], was, kv_get(kv, u->c->keys[i], 0),
+                                   u->arena);
     }
     return e;
 }

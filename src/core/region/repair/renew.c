@@ -5,7 +5,7 @@
  *
  * After a disk rollback, a home's new writes get new versions, so an If-Match with a reused version
  * fails. Drafts lose their approvals, and drafts and rollouts that are based on a renumbered value
- * must be recreated. Reused IDs are not repaired, so undoing a batch can affect two batches.
+ * must be recreated. Reused IDs are not repaired.
  *
  * A region also assumes a rollback if it cannot verify its own history: another region is further
  * behind than the remembered chain hashes reach, and the leader's outbox lacks those records. */
