@@ -1,0 +1,181 @@
+"""Any event of the timeline can be undone, and programs that expect a batch keep working."""
+import shlex
+from typing import Any
+
+from lib.node import confman_only
+from lib.projects import FLAG, ProjectTest, Team
+
+MANY = 700
+DEV = "environment=dev"
+
+
+def values(word: str, count: int = MANY) -> dict[str, str]:
+    return {f"k{i:05}": f"{word} {i}" for i in range(count)}
+
+
+class Base(ProjectTest):
+    def setUp(self) -> None:
+        self.team = Team(self.root, self._testMethodName[5:25].replace("_", "-").strip("-"))
+        self.dev, self.prefix = self.team.rest["developer"], self.team.name + "/"
+        self.path = f"import?format=json&{DEV}&prefix={self.prefix}"
+
+    def configs(self) -> Any:
+        return self.dev.get(f"export?format=json&{DEV}&prefix={self.prefix}")
+
+    def set(self, name: str, value: Any) -> int:
+        path = f"config/{self.prefix}{name}?{DEV}"
+        return int(self.dev.put(path, dict(value=value))["revision"])
+
+
+@confman_only
+class UndoTest(Base):
+    def test_exactly_that_revision(self) -> None:
+        for count in 3, MANY:
+            self.dev.post(self.path, dict(k00001=5, k00002=dict(a=[1, 2.5]), gone="x"))
+            before = self.configs()
+            revision = self.dev.post(self.path + "&replace=true&force=true&confirm=true",
+                                     values("new", count))["revision"]
+            self.set("later", count)
+            plan = self.dev.post("rollback?dry_run=true", dict(undo=revision))
+            self.assertEqual((plan["changed"], len(self.configs())), (count + 1, count + 1))
+            done = self.dev.post("rollback?confirm=true", dict(undo=revision, change_log="oops"))
+            self.assertEqual(done["revision"], plan["revision"] + 1)
+            self.assertEqual(self.configs(), dict(before, later=count))
+            self.assertEqual(self.dev.post("rollback", dict(undo=revision))["changed"], 0)
+
+    def test_a_later_change_needs_force(self) -> None:
+        undo = dict(undo=self.dev.post(self.path, values("a"))["revision"])
+        later = self.set("k00607", "later")
+        self.assertIn(f"config {self.prefix}k00607 in dev was changed since",
+                      self.refused(409, "conflict", self.dev, "POST", "rollback", undo))
+        self.assertEqual(len(self.configs()), MANY)
+        self.dev.post("rollback", dict(undo=later))
+        self.assertEqual(self.dev.post("rollback?dry_run=true", undo)["changed"], MANY)
+        self.set("k00607", "later")
+        self.dev.post("rollback?force=true&confirm=true", undo)
+        self.assertEqual(self.configs(), {})
+
+    def test_every_kind_but_no_flag_is_switched_on(self) -> None:
+        name = self.team.name
+        on = self.dev.put(f"flags/{name}.old?{DEV}", FLAG)
+        off = self.dev.post("txn?" + DEV, [dict(op="switch_off", kind="flag", key=name + ".old")])
+        self.assertGreater(off["revision"], on["revision"])
+        self.assertIn("off", self.dev.post("rollback", dict(undo=off["revision"]))["warning"])
+        self.assertIs(self.dev.get(f"flags/{name}.old?{DEV}")["definition"]["enabled"], False)
+
+        changes: list[dict[str, Any]] = [
+            dict(key=self.prefix + "a", value=1),
+            dict(kind="flag", key=name + ".new", value=FLAG),
+            dict(kind="segment", key=name + ".beta", users=["ann"], op="update"),
+            dict(kind="environment", key="sandbox", value=dict(parent="default")),
+            dict(kind="schema", key=self.prefix + "a", value=dict(type="number"))]
+        revision = self.root.post("txn?" + DEV, changes)["revision"]
+        done = self.root.post("rollback", dict(undo=revision))
+        self.assertEqual(sorted((x["kind"], x["change"]) for x in done["items"]),
+                         sorted((x["kind"], "removed") for x in changes))
+
+    def test_as_a_draft(self) -> None:
+        self.team.publish(dict(key=self.prefix + "a", value=1, environment="prod"))
+        self.team.publish(*[dict(key=self.prefix + key, value=2, environment="prod")
+                            for key in ("a", *values("", 200))])
+        undo = self.dev.get("timeline?project=" + self.team.name)["items"][0]["undo"]
+        self.assertIn(self.dev.ask("POST", "rollback", undo).status, (403, 409))
+        draft = "drafts/%d" % self.dev.post("rollback?as=draft&confirm=true", undo)["id"]
+        self.team.rest["approver"].post(draft + ":approve", {})
+        self.team.rest["approver"].post(draft + ":publish?confirm=true", {})
+        self.assertEqual(self.dev.get("export?format=json&environment=prod&prefix=" + self.prefix),
+                         dict(a=1))
+
+    def test_the_printed_command_undoes_what_its_event_shows(self) -> None:
+        changes = [dict(key=self.prefix + key, value=1) for key in ("other", *values(""))]
+        self.root.post("txn?" + DEV, [*changes, dict(key="elsewhere", value=1)])
+        cli = self.node.cli.using(token=self.team.tokens["developer"])
+        for words, left in ([self.prefix + "k"], dict(other=1)), ([], {}):
+            shown = cli.must("timeline", *words, "--kind", "config").rsplit("undo: confman ", 1)[1]
+            said = cli.expect(0, *shlex.split(shown.splitlines()[0]), "--confirm").output
+            self.assertEqual(self.configs(), left)
+            self.assertEqual("you may not read" in said, not words)
+        self.root.get("config/elsewhere?" + DEV)
+
+    def test_permissions(self) -> None:
+        for count in 1, MANY:
+            undo = dict(undo=self.dev.post(self.path, values("a", count))["revision"])
+            for stranger in self.shop.rest["owner"], self.team.rest["viewer"]:
+                answer = stranger.expect(403, "POST", "rollback", undo)
+                self.assertNotIn("a 0", answer.text)
+
+    def test_bad_requests(self) -> None:
+        revision = self.set("a", 1)
+        for body in (dict(undo=0), dict(undo="soon"), dict(undo=None), dict(undo=1.5),
+                     dict(undo=revision, revision=1), dict(undo=revision, kind="cake"),
+                     dict(undo=revision, batch=1), dict(undo=revision + 1000)):
+            self.dev.expect(400, "POST", "rollback", body)
+        for body in dict(undo=1), dict(undo=revision, environment="prod"):
+            self.assertIn("no such change", self.root.expect(404, "POST", "rollback", body).text)
+        self.assertEqual(self.configs(), dict(a=1))
+
+
+@confman_only
+class CompactedTest(Base):
+    args = ("--history-keep", "3")
+
+    def compact(self) -> None:
+        self.root.post("/v3/kv/compaction", dict(revision=self.set("last", 1), physical=True))
+
+    def test_by_revision_and_by_time(self) -> None:
+        self.dev.post(self.path, values("a", 300))
+        self.dev.post(self.path, values("b"))
+        event = self.dev.get("timeline?project=" + self.team.name)["items"][0]
+        self.compact()
+        plan = self.dev.post("rollback?dry_run=true", dict(undo=event["time"]))
+        self.assertEqual(plan["changed"], MANY)
+        self.assertNotIn("warning", self.dev.post("rollback?confirm=true", event["undo"]))
+        self.assertEqual(self.configs(), dict(values("a", 300), last=1))
+
+    def test_lost_history_is_named(self) -> None:
+        self.dev.post(self.path, dict(hot=0, calm=0))
+        undo = dict(undo=self.dev.post(self.path, dict(hot=1, calm=1))["revision"],
+                    project=self.team.name)
+        for value in 2, 3:
+            self.set("hot", value)
+        self.compact()
+        self.assertIn("hot in dev no longer has the version",
+                      self.dev.ask("POST", "rollback?force=true", undo).json["detail"])
+        self.set("hot", 4)
+        self.root.post("/v3/kv/compaction", dict(revision=self.set("last", 2), physical=True))
+        self.assertIn("no longer reaches", self.dev.post("rollback", undo)["warning"])
+        self.assertEqual(self.configs(), dict(hot=4, calm=0, last=2))
+
+
+@confman_only
+class BatchTest(Base):
+    def test_a_program_that_polls(self) -> None:
+        started = self.dev.expect(202, "POST", self.path + "&wait=false", values("a")).json
+        path = "batches/%d" % started["id"]
+        for batch in started, self.dev.get(path), self.dev.post(path + ":resume"):
+            self.assertEqual([batch[x] for x in ("state", "changed", "left", "by", "revision")],
+                             ["done", MANY, 0, self.team.user("developer"), started["revision"]])
+        self.shop.rest["owner"].expect(403, "GET", path)
+        self.assertEqual(self.dev.expect(200, "POST", self.path + "&wait=false",
+                                         dict(small=1)).json["changed"], 1)
+        cli = self.node.cli.using(token=self.team.tokens["developer"])
+        self.assertIn(f"{MANY} of {MANY}", cli.must("batch", "show", str(started["id"])))
+        cli.must("batch", "undo", str(started["id"]), "--confirm")
+        self.assertEqual(self.configs(), dict(small=1))
+
+    def test_a_published_draft(self) -> None:
+        draft = self.dev.post(self.path + "&as=draft", values("a"))["id"]
+        done = self.dev.expect(202, "POST", f"drafts/{draft}:publish?wait=false", {}).json
+        self.assertEqual((done["draft"], self.dev.get("batches/%d" % done["id"])["changed"]),
+                         (draft, MANY))
+
+    def test_no_other_number_undoes_a_revision(self) -> None:
+        done = self.dev.post(self.path, values("a"))
+        self.assertIn("to a time", self.refused(409, "conflict", self.root, "POST", "rollback",
+                                                dict(batch=done["revision"])))
+        of_another_time = done["batch"] + 2 * 10**10
+        self.refused(404, "batch_not_found", self.root, "POST", "rollback",
+                     dict(batch=of_another_time))
+        for number in done["revision"], of_another_time:
+            self.root.expect(404, "GET", f"batches/{number}")
+        self.assertEqual(len(self.configs()), MANY)
