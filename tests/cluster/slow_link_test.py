@@ -266,3 +266,13 @@ def test_members_recover_from_a_read_index_that_is_never_committed(cluster: Clus
     for follower in followers:
         wait_until(lambda m=follower: int(get(m.port, "/v1/config/a")[1].get(
             "x-confman-age-ms", 1000)) < 1000, 30, "the member's age is low again")
+
+
+def test_a_large_entry_that_holds_up_the_heartbeats_causes_no_election(cluster: Cluster) -> None:
+    """The proxy passes at most 4 MiB in each delay, so the entry takes over an election timeout."""
+    leader = cluster.leader()
+    term = leader.status().raftTerm
+    for follower in cluster.followers():
+        cluster.proxy.tell("delay", leader.number, follower.number, 400)
+    leader.rest.post("import?format=json", {"k%d" % i: "x" * 15000 for i in range(1000)})
+    assert [m.status(30).raftTerm for m in cluster.running()] == [term] * 3

@@ -305,6 +305,19 @@ static enum err receive(struct raft *r, const struct raft_event *event)
     return ERR_OK;
 }
 
+/* Heartbeats wait behind a large entry, which on a slow link can take longer than an election
+ * timeout. So its bytes count as a sign of the leader's life, and the follower answers with one of
+ * its own. That repeats the last round, so it confirms no read and extends no lease. */
+static enum err receiving(struct raft *r, const struct raft_event *event)
+{
+    if (r->role == RAFT_FOLLOWER && r->leader && event->peer.id == r->leader) {
+        r->loyal_until = r->now_ms + r->election_ms;
+        election_timer(r);
+        acknowledge(r, true);
+    }
+    return ERR_OK;
+}
+
 static enum err unreachable(struct raft *r, const struct raft_event *event)
 {
     struct peer *p = peer_of(r, event->peer.id);
@@ -392,7 +405,7 @@ static enum err (*const handlers[RAFT_EVENT_TYPES])(struct raft *, const struct 
     [RAFT_START] = start,         [RAFT_TIMEOUT] = timeout,     [RAFT_SUBMIT] = submit,
     [RAFT_PERSISTED] = persisted, [RAFT_READ] = read,           [RAFT_RECEIVE] = receive,
     [RAFT_CHANGE] = change,       [RAFT_TRANSFER] = transfer,   [RAFT_UNREACHABLE] = unreachable,
-    [RAFT_SNAPSHOT] = snapshot,   [RAFT_INSTALLED] = installed,
+    [RAFT_SNAPSHOT] = snapshot,   [RAFT_INSTALLED] = installed, [RAFT_RECEIVING] = receiving,
 };
 
 /* What is committed, and on our own disk too: so a checkpoint is never ahead of the log. */

@@ -146,6 +146,7 @@ enum raft_event_type {
     RAFT_TRANSFER,    /* leadership to another voter; leader only */
     RAFT_SNAPSHOT,    /* a transfer that update.snapshots asked for has ended */
     RAFT_INSTALLED,   /* a snapshot from a peer is on disk here and has replaced log and state */
+    RAFT_RECEIVING,   /* more of a long message from the peer has arrived, but not its end */
     RAFT_EVENT_TYPES
 };
 

@@ -275,6 +275,8 @@ static enum err check_head(const struct peer_reader *r, struct span in, size_t m
     return e == ERR_OK && h.len > max ? ERR_CORRUPT : e;
 }
 
+enum { RESERVE_FROM_BYTES = 64 << 10 };
+
 enum err peer_reader_next(struct peer_reader *r, struct span *in, size_t max, struct span *frame,
                           bool *got)
 {
@@ -297,6 +299,8 @@ enum err peer_reader_next(struct peer_reader *r, struct span *in, size_t max, st
     if ((!in->len && !r->part.len) || !gather(r, in, PEER_HEAD))
         return ERR_OK;
     e = check_head(r, buf_all(&r->part), max, &size);
+    if (e == ERR_OK && r->part.len >= RESERVE_FROM_BYTES) /* Growing would copy it many times. */
+        buf_room(&r->part, size - r->part.len);
     if (e != ERR_OK || !gather(r, in, size))
         return e;
     *frame = buf_all(&r->part);

@@ -348,6 +348,15 @@ void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation)
     report_self(n);
 }
 
+void peers_on_receiving(struct node *n, uint64_t from)
+{
+    struct raft_event event = { .type = RAFT_RECEIVING, .peer = { from, false } };
+    if (transfer_is_installing_snapshot(n))
+        return;
+    enum err e = proposer_step_raft_and_update(n, &event);
+    CHECK(e == ERR_OK);
+}
+
 void peers_on_connection_lost(struct node *n, uint64_t id, bool refused)
 {
     struct raft_event event = { .type = RAFT_UNREACHABLE, .peer = { id, refused } };

@@ -78,8 +78,9 @@ enum err cluster_propose_members(struct node *n, uint64_t base_digest,
                                  const struct raft_member *members, size_t count,
                                  struct proposal p) MUST_CHECK;
 
-/* Callbacks of the peer transport: a frame arrived, a handshake completed, or a connection was
- * lost. See struct peers_events. */
+/* Callbacks of the peer transport: a frame arrived or is arriving, a handshake completed, or a
+ * connection was lost. See struct peers_events. */
+void peers_on_receiving(struct node *n, uint64_t from);
 void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation);
 void peers_on_connection_lost(struct node *n, uint64_t id, bool refused);

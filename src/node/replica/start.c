@@ -63,6 +63,7 @@ static const struct peers_events peers_events = { .frame = peers_on_frame,
                                                   .lost = peers_on_connection_lost,
                                                   .refused = on_refused,
                                                   .hello = peers_on_hello,
+                                                  .receiving = peers_on_receiving,
                                                   .joined = replica_on_joined,
                                                   .admit = admit,
                                                   .current = replica_has_applied_known_commit };

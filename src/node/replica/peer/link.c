@@ -161,6 +161,7 @@ static void receive_frames(struct link *l, struct span in)
             return;
         }
         l->n->metrics.peer_frames_received++;
+        l->heard_ms = l->read_ms;
         l->on_frame(l->owner, &f);
         arena_reset(arena);
     }
@@ -180,20 +181,15 @@ static void receive_encrypted(struct link *l, struct span in)
         link_mark_broken(l, "it was ended");
 }
 
-static void on_ready(void *context, int fd, int events)
+/* Returns true if more bytes may be waiting. */
+static bool read_some(struct link *l)
 {
-    struct link *l = context;
-    CHECK(l->n && l->fd == fd);
-    if (events & LOOP_WRITE)
-        l->blocked = false; /* the flush at the end of the iteration writes */
-    if (l->broken || !(events & LOOP_READ))
-        return;
-    long got = tcp_read(fd, l->n->state.replica->peers->read_buffer, PEER_READ_BYTES);
+    long got = tcp_read(l->fd, l->n->state.replica->peers->read_buffer, PEER_READ_BYTES);
     if (got == TCP_AGAIN)
-        return;
+        return false;
     if (got <= 0) {
         link_mark_broken(l, got == 0 ? "it was ended" : "it broke");
-        return;
+        return false;
     }
     l->read_ms = loop_now_ms(l->n->loop);
     l->n->metrics.peer_received_bytes += (uint64_t)got;
@@ -204,4 +200,30 @@ static void on_ready(void *context, int fd, int events)
         receive_encrypted(l, in);
     else
         receive_frames(l, in);
+    return got == PEER_READ_BYTES;
+}
+
+static bool is_within_long_frame(const struct link *l)
+{
+    return !l->broken && !l->reader.taken && l->reader.part.len >= PEER_READ_BYTES;
+}
+
+static void on_ready(void *context, int fd, int events)
+{
+    struct link *l = context;
+    CHECK(l->n && l->fd == fd);
+    if (events & LOOP_WRITE)
+        l->blocked = false; /* the flush at the end of the iteration writes */
+    if (l->broken || !(events & LOOP_READ))
+        return;
+    /* The bytes of a long frame are only copied. At one read per iteration, a busy member would
+     * take seconds to receive a large entry. */
+    for (int reads = 1; read_some(l) && is_within_long_frame(l) && reads < PEER_LONG_READS;)
+        reads++;
+    const struct peers_events *e = l->n->state.replica->peers->o.events;
+    if (is_within_long_frame(l) && l->member && e->receiving &&
+        l->read_ms - l->heard_ms >= l->n->params.heartbeat_interval_ms) {
+        l->heard_ms = l->read_ms;
+        e->receiving(l->n, l->member);
+    }
 }

@@ -21,6 +21,7 @@ struct node;
 enum {
     PEER_QUEUE_BYTES_MAX = 32 << 20, /* queued per member; more closes the connection */
     PEER_READ_BYTES = 64 << 10,      /* read from one connection per loop iteration */
+    PEER_LONG_READS = 64,            /* such reads per loop iteration, within one long frame */
     PEER_CALLERS_MAX = 128,          /* incoming connections; more are closed at once */
     PEER_GUESTS_MAX = 16,            /* connected nodes that are not in our membership */
     PEER_GREETING_MS = 5000,         /* timeout from dialing until the peer's WELCOME frame */
@@ -54,6 +55,8 @@ struct peers_events {
     /* Called for each join request. Returns a text if the caller is about to be
      * added and should ask again, else NULL. */
     const char *(*admit)(struct node *n, struct span peer_url);
+    /* Called once in each heartbeat interval during which a long frame keeps arriving. */
+    void (*receiving)(struct node *n, uint64_t from);
 };
 
 struct peers_options {

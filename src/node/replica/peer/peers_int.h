@@ -38,7 +38,8 @@ struct link {
     struct peer_reader reader;
     uint64_t member; /* the remote member, for its metrics; 0 until it is identified */
     size_t frame_max;
-    int64_t read_ms; /* when bytes last arrived */
+    int64_t read_ms;  /* when bytes last arrived */
+    int64_t heard_ms; /* when a frame last arrived, or its progress was reported */
     /* Send queues: `plain` holds bytes that TLS has yet to encrypt, `wire` those ready for the
      * socket. */
     struct queue plain, wire;
@@ -73,11 +74,11 @@ struct peer_out {
     size_t n_found, next_found;
     bool all_refused; /* every address tried in this round refused the connection */
     struct naming *naming;
-    struct link link;      /* open in the states OUT_GREETING and OUT_UP */
+    struct link link;         /* open in the states OUT_GREETING and OUT_UP */
     struct region_conn *line; /* the connection to another region; NULL for a peer in our cluster */
-    bool logged;           /* the failure to connect has been logged */
-    unsigned refused;      /* why the peer refused us; 0 after a successful handshake */
-    uint32_t refused_text; /* checksum of that refusal's text */
+    bool logged;              /* the failure to connect has been logged */
+    unsigned refused;         /* why the peer refused us; 0 after a successful handshake */
+    uint32_t refused_text;    /* checksum of that refusal's text */
 };
 
 struct peer_in {

@@ -86,7 +86,7 @@ static void on_joined(struct node *n, uint64_t cluster, uint64_t member)
 }
 
 static const struct peers_events all_events = { on_frame,  on_lost, on_refused, on_hello,
-                                                on_joined, NULL,    NULL };
+                                                on_joined, NULL,    NULL,       NULL };
 static const struct peers_events no_events;
 
 /* ---- nodes ---- */
