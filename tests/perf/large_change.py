@@ -60,6 +60,7 @@ def key_of(i: int) -> str:
 def follow(port: int, scope: Scope, count: int, results: Connection) -> None:
     """Reports when all its configs have arrived, and in how many messages. It searches the text
     instead of parsing it, to leave the processors to the servers."""
+    os.nice(10)
     missing = sum(key_of(i).startswith(scope.prefix) for i in range(1, count))
     link = http.client.HTTPConnection("127.0.0.1", port, timeout=SECONDS)
     link.request("GET", "/v1/subscribe?environment=%s&prefix=%s%s" % (
@@ -195,7 +196,8 @@ class Bench(contextlib.ExitStack):
                                 json.dumps(file).encode(), "staging", contested)
         yield "import", imported
         if "response_s" in imported:
-            promotion = {"from": "staging", "to": "prod", "configs": [""], "change_log": "bench"}
+            promotion = {"from": "staging", "to": "prod", "configs": ["app/"],
+                         "change_log": "bench"}
             yield "promotion", self.measure("promote", promotion, "prod", contested)
 
 

@@ -532,7 +532,8 @@ struct machine_done {
     const struct reply *reply;
     const struct kv_change *changes; /* as machine_apply's */
     size_t n_changes;
-    /* Of them: at least those, and at least those whose keys are ours. No n_own: none is. */
+    /* Of them: at least the puts, and at least the reserved keys, except that a large change may
+     * leave out confman/log/. n_own is 0 if no key is reserved. */
     const struct kv_change *puts, *own;
     size_t n_puts, n_own;
     const size_t *runs; /* where the keys of changes begin anew; from each to the next they rise */

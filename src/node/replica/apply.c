@@ -6,6 +6,7 @@
 #include "node/replica/replica_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
+#include "node/replica/peer/peers.h"
 #include "node/replica/reconfigure.h"
 
 static bool is_revoke(enum request_type type)
@@ -107,6 +108,21 @@ static bool any_reserved_key(const struct kv_change *changes, size_t n)
     return false;
 }
 
+/* Half of a large change can be the keys that hold its reason, which no subsystem follows. Without
+ * them the other keys are in order, so that watchers are matched by ranges instead of by keys. */
+static void leave_out_reasons(struct machine_done *d, struct arena *arena)
+{
+    struct kv_change *others = arena_alloc(arena, d->n_own * sizeof(*others));
+    size_t count = 0;
+    for (size_t i = 0; i < d->n_own; i++)
+        if (!span_starts(kv_key(d->own[i].now), keys_prefix(KEYS_LOG)))
+            others[count++] = d->own[i];
+    if (count) {
+        d->own = others;
+        d->n_own = count;
+    }
+}
+
 static void apply_command(struct node *n, const struct raft_entry *e, struct proposal p)
 {
     struct reply reply;
@@ -128,6 +144,8 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
     d.puts = d.own = d.changes;
     d.n_puts = d.n_changes;
     d.n_own = any_reserved_key(d.changes, d.n_changes) ? d.n_changes : 0;
+    if (d.n_own > KV_OPS_MAX)
+        leave_out_reasons(&d, &n->apply);
     publish_applied(n, &p, &d, auth_before);
 }
 
@@ -225,6 +243,7 @@ void large_delete_time_out(struct node *n, int64_t wait_began_before_ms)
 
 /* ---- once per loop iteration ---- */
 
+enum { LARGE_ENTRY_BYTES = 256 << 10 };
 enum { PREFETCH_AHEAD_BYTES = 8192, PREFETCH_ENTRY_BYTES = 512 };
 
 /* Prefetches the keys that the next few log entries will write. Returns the index of the last entry
@@ -253,7 +272,7 @@ static uint64_t prefetch_entries(const struct node *n, uint64_t index, uint64_t 
 static void apply_committed(struct node *n)
 {
     const struct replica *r = n->state.replica;
-    uint64_t index = n->machine.applied_index, prefetched = index;
+    uint64_t index = n->machine.applied_index, prefetched = index, first = index;
     uint64_t commit = r->update.commit_index;
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN)
@@ -263,7 +282,13 @@ static void apply_committed(struct node *n)
         struct raft_entry e;
         if (index == prefetched && commit - index > 1)
             prefetched = prefetch_entries(n, index, commit);
-        CHECK(raft_entry_at(n->state.replica->raft, ++index, &e));
+        CHECK(raft_entry_at(n->state.replica->raft, index + 1, &e));
+        if (e.data.len > LARGE_ENTRY_BYTES && index >= r->ready_index) {
+            if (index > first) /* The replies to the entries before it must not wait for it. */
+                break;
+            peers_flush(n); /* The followers learn that it is committed, and apply it meanwhile. */
+        }
+        index++;
         apply_entry(n, &e);
         if (index < commit && index >= r->ready_index && loop_coarse_clock_us() > ends_us)
             break;
