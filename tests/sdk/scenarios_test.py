@@ -18,7 +18,7 @@ from lib.node import free_port
 from lib.sdk import BUILD, LANGUAGES, PASSWORD, Relay, SecureCluster, poll
 from lib.sdk_scenarios import DEFAULTS, DELETE, SCENARIOS, TOKEN_WORDS, Runner, scenario
 
-for subject in "flags", "providers", "writes", "balancing", "tokens":
+for subject in "flags", "providers", "writes", "balancing", "tokens", "large":
     importlib.import_module("sdk.scenarios." + subject)
 
 
