@@ -10,7 +10,7 @@ from typing import Any
 
 import grpc
 import pytest
-import websockets
+from websockets.client import connect
 
 from lib.discovery import SECONDS, DiscoveryTest
 from lib.etcd_api import pb
@@ -49,7 +49,9 @@ class LargeRevisionTest(DiscoveryTest):
 
     def receive(self, events: Events, *kinds: str) -> Message:
         kinds = kinds or ("changes", "view", "compacted", "error")
-        event = next(e for e in iter(events.next, None) if e.get("event") in kinds)
+        event = events.next()
+        while event.get("event") not in kinds:
+            event = events.next()
         return json.loads(event["data"])
 
     def states(self, client: str) -> list[str]:
@@ -118,8 +120,7 @@ class LargeRevisionTest(DiscoveryTest):
 
     def test_a_websocket_that_reads_late_is_told_which_subscription_lags(self) -> None:
         async def run() -> None:
-            async with websockets.connect("ws://%s/v1/subscribe" % self.node.endpoint,
-                                          max_size=None) as ws:
+            async with connect("ws://%s/v1/subscribe" % self.node.endpoint, max_size=None) as ws:
                 for i, prefix in enumerate(("app/", "ap"), 1):
                     await ws.send(json.dumps(dict(type="subscribe", id=i, prefix=prefix)))
                 await ws.send(json.dumps(dict(type="ping")))
@@ -160,7 +161,7 @@ class LargeRevisionTest(DiscoveryTest):
     def test_libconfman_publishes_configs_and_flags_together(self) -> None:
         self.write(configs("a"))
         self.must("POST", "/v1/import?format=flags", dict(flags=dict(f=dict(enabled=True))))
-        drivers = [Driver(self.node.endpoint, **env) for env in ({}, dict(DRIVER_RESOLVE="1"))]
+        drivers = [Driver(self.node.endpoint), Driver(self.node.endpoint, DRIVER_RESOLVE="1")]
         self.must("PUT", "/v1/environments/live", {})
         for driver in drivers:
             self.addCleanup(driver.close)
@@ -201,6 +202,7 @@ class LargeRevisionTest(DiscoveryTest):
                                     "json", "--prefix", "--rev", str(revision), prefix],
                                    stdout=subprocess.PIPE, env=dict(os.environ, ETCDCTL_API="3"))
         with etcdctl:
+            assert etcdctl.stdout
             line = etcdctl.stdout.readline()
             etcdctl.terminate()
         self.assertEqual(len(json.loads(line)["Events"]), COUNT)
