@@ -68,6 +68,8 @@ int main(int argc, char **argv)
         return node_check_settings(argc - 2, argv + 2);
     if (argc > 3 && strcmp(argv[1], "__fetch-backup") == 0) /* for init --restore */
         return node_run_snapshot_command(argc - 1, argv + 1);
+    if (argc > 7 && strcmp(argv[1], "__read-project") == 0) /* for project rollback --from */
+        return node_run_snapshot_command(argc - 1, argv + 1);
     if (argc == 2 && strcmp(argv[1], "__sql") == 0)
         return sql_child_main();
     if (cli_is_offline_subcommand(argc - 1, argv + 1) && !wants_help(argc, argv))

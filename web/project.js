@@ -1,11 +1,12 @@
 // A project's page: a summary of all that it owns, with links to the views that edit it.
-import { h, complain, count, menu, plural, since } from "./dom.js";
+import { h, button, complain, count, menu, plural, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
 import { get, peek, renew } from "./http.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
 import { keysCard, membersCard } from "./project_access.js";
 import { deleteProject, editProject } from "./project_form.js";
+import { rollBackProject } from "./project_rollback.js";
 import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
@@ -284,15 +285,17 @@ export async function project(view) {
         project.review.length > 0 &&
           `Changes in ${project.review.join(", ")} need ${plural(project.approvals, "approval")}`,
       ),
-      mayAll() &&
-        h(
-          "div",
-          { class: "actions" },
+      h(
+        "div",
+        { class: "actions" },
+        project.environments.some((x) => canConfig("propose", x, `${project.name}/`)) &&
+          button("Roll back…", () => rollBackProject(latest).catch(complain)),
+        mayAll() &&
           menu("Manage", [
             ["Settings…", () => editProject(latest).catch(complain)],
             ["Delete…", () => deleteProject(latest)],
           ]),
-        ),
+      ),
     ),
     problemBanner(view),
     h("div", { class: "railed project" }, h("div", { class: "stack" }, cards), access),

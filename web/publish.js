@@ -31,6 +31,7 @@ const SHOWN_MAX = 200,
 const TITLES = {
   flagset: () => "Shared segments",
   schema: (key) => `Schema of ${key}`,
+  secret: (key) => `Secret ${key}`,
   segment: (key) => `Segment ${key}`,
 };
 const OUTDATED = "Values have changed since this review opened. Cancel it and review again.";
@@ -119,7 +120,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
     return h(
       "p",
       { class: "change" },
-      h("b", {}, key),
+      h("b", {}, TITLES[kind]?.(key) ?? key),
       hint(`${environment ? ` in ${environment}` : ""}, ${change}; its values are not shown`),
     );
   if (kind === "environment") return plannedParent(key, from, to);
@@ -233,7 +234,7 @@ const reversed = (items, done) =>
     return { ...item, op, from, to: item.from, force: item.op === "switch_off" && !item.from };
   });
 const undoing = (items, done) =>
-  done.changed && !done.local_override && items.every((x) => x.kind !== "environment")
+  done.changed && !done.local_override && items.every((x) => !/^(environment|secret)$/.test(x.kind))
     ? ["Undo", () => publishNow(reversed(items, done), "The change is undone.", false)]
     : undefined;
 
@@ -386,7 +387,7 @@ export function review({
     judging;
 
   function label() {
-    options.hidden = second.hidden = !direct;
+    options.hidden = second.hidden = !direct || items.some((x) => x.kind === "secret");
     howField.hidden = large || !canRollOut(items);
     whenField.hidden = Boolean(how.value || consent.now);
     atField.hidden = options.hidden || whenField.hidden || !when.value;

@@ -14,7 +14,7 @@ const TARGETS = [
   ["revision", "A revision"],
 ];
 
-const sender = (body) => (query, reason) =>
+export const sender = (body) => (query, reason) =>
   call("POST", `/v1/rollback?${queryOf({ ...query, consistency: "local" })}`, {
     ...body,
     change_log: reason,
@@ -62,18 +62,36 @@ export async function restore(kind, key, environment, { version, revision }) {
   });
 }
 
+/** The fields that choose a time or a revision. `moment` returns it as part of a request. */
+export function targetFields() {
+  const target = select("", TARGETS, "24", arrange),
+    time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
+    revision = input("", { inputmode: "numeric" });
+  const timeField = field("Time", time),
+    revisionField = field("Revision", revision);
+  function arrange() {
+    timeField.hidden = target.value !== "time";
+    revisionField.hidden = target.value !== "revision";
+  }
+  function moment() {
+    if (target.value === "revision")
+      return /^\d+$/.test(revision.value)
+        ? { revision: Number(revision.value) }
+        : revisionField.refuse("A revision is a whole number.");
+    if (target.value !== "time") return { time: Date.now() - target.value * HOUR_MS };
+    return { time: Date.parse(time.value) || timeField.refuse("Choose a date and a time.") };
+  }
+  arrange();
+  return { field: field("Back to", target), details: [timeField, revisionField], moment };
+}
+
 export async function rollback(kind, names, environment, below = "", project = null) {
   const choices = project ? names : [...names, ["", "All, with configs and flags"]];
   const where = select("", choices, environment, arrange);
-  const target = select("", TARGETS, "24", arrange);
-  const prefix = input(below),
-    time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
-    revision = input("", { inputmode: "numeric" });
+  const { field: targetField, details, moment } = targetFields(),
+    prefix = input(below);
   const advice = project ? "" : "Leave it empty for the whole environment.";
-  const prefixField = field("Prefix", prefix, advice),
-    targetField = field("Back to", target);
-  const timeField = field("Time", time),
-    revisionField = field("Revision", revision);
+  const prefixField = field("Prefix", prefix, advice);
   const other = kind === "flag" ? "config" : "flag";
   let both = false;
   const also = checkbox(`Roll back its ${other}s too`, both, (on) => (both = on));
@@ -97,16 +115,6 @@ export async function rollback(kind, names, environment, below = "", project = n
   }
   function arrange() {
     also.hidden = prefixField.hidden = !where.value;
-    timeField.hidden = target.value !== "time";
-    revisionField.hidden = target.value !== "revision";
-  }
-  function moment() {
-    if (target.value === "revision")
-      return /^\d+$/.test(revision.value)
-        ? { revision: Number(revision.value) }
-        : revisionField.refuse("A revision is a whole number.");
-    if (target.value !== "time") return { time: Date.now() - target.value * HOUR_MS };
-    return { time: Date.parse(time.value) || timeField.refuse("Choose a date and a time.") };
   }
   arrange();
   await dialog({
@@ -114,8 +122,7 @@ export async function rollback(kind, names, environment, below = "", project = n
     action: "Review",
     body: [
       h("div", { class: "fields" }, field("Environment", where), targetField),
-      timeField,
-      revisionField,
+      details,
       prefixField,
       also,
     ],

@@ -205,6 +205,7 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
     close = () => view.set({ path: "" });
   const send = (method, query) =>
     call(method, urlOf(path, { namespace, ...query }), method === "POST" ? {} : undefined);
+  const rollback = { action: "rollback", version: secret.current_version, reason: "to roll back" };
   const confirm = async (action, what, text, submit, said) =>
     (await dialog({
       title: `${action} ${what}?`,
@@ -240,7 +241,7 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
               "Roll back",
               `to version ${n}`,
               "Its fields are stored again as the newest version.",
-              () => storeAgain(n),
+              () => send("POST", { ...rollback, to: n }),
               `${path} is rolled back to version ${n}.`,
             ),
           ),
@@ -273,10 +274,6 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
           ],
       ),
     );
-  }
-  async function storeAgain(version) {
-    const { data } = await get(urlOf(path, { namespace, version, reason: "to roll back to it" }));
-    await call("PUT", urlOf(path, { namespace, version: secret.current_version }), { data });
   }
   async function rotate() {
     const now = await get(urlOf(path, { namespace, metadata: true }));

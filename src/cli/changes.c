@@ -185,6 +185,14 @@ void cli_print_warning(const json_t *result)
     if (json_object_get(result, "warning"))
         cli_error(EXIT_DONE, "warning: %s",
                   terminal_escape_single_line(jsonr_get_string(result, "warning")));
+    const json_t *left;
+    size_t i;
+    json_array_foreach(json_object_get(result, "secrets_left"), i, left)
+    {
+        cli_error(EXIT_DONE, "warning: secret %s stays as it is, because %s",
+                  terminal_escape_single_line(jsonr_get_string(left, "key")),
+                  jsonr_get_string(left, "why"));
+    }
 }
 
 void cli_print_change_result_warnings(const struct options *o, const json_t *result)

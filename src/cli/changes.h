@@ -64,5 +64,5 @@ void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
 /* Prints the server's warning in the response to a transaction, import or rollback. Also
  * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
-/* Prints only the response's field "warning". `result` may be NULL. */
+/* Prints only the fields "warning" and "secrets_left". `result` may be NULL. */
 void cli_print_warning(const json_t *result);

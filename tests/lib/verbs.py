@@ -61,6 +61,7 @@ project create other
 project list
 project show team
 project history team
+project rollback team 1h
 project set team --approvals 3
 project member add team ann --as viewer
 project member list team
@@ -151,6 +152,7 @@ rollout abort 1
 secret get s
 secret put s a=3
 secret patch s b=1
+secret rollback s 1
 secret list
 secret versions s
 secret delete s

@@ -131,6 +131,7 @@ class State:
         self.past: tuple[dict, ...] = ()    # `values` before each change of them
         self.secrets: dict[str, tuple] = {}     # versions, by NAMESPACE/PATH
         self.schemas: dict[str, str] = {}
+        self.schemas_since = 0  # the first entry of `past` that had today's schemas
         self.guards: dict[str, dict] = {}
         self.approvals = 1      # that the review of shop needs
         self.quotas: dict[str, dict] = {}

@@ -47,6 +47,7 @@ class Step:
         m = before.copy()
         m.refuse(self.who not in m.users or m.users[self.who].disabled, "no such user")
         self.model(m)
+        m.schemas_since = m.schemas_since if m.schemas == before.schemas else len(m.past)
         m.epoch += self.outdates
         return m
 

@@ -93,6 +93,22 @@ class RotationCase(unittest.TestCase):
 
 
 class RotationTest(RotationCase):
+    def test_no_rollback_restores_a_rotated_password(self):
+        cli, where = self.node.cli, ("dev/db", "--namespace", "shop")
+        cli.must("project", "create", "shop")
+        cli.must("secret", "put", *where, "username=" + self.a, "password=first")
+        then = self.node.rest.post("txn", [])["revision"]
+        cli.must("rotation", "set", *where, "--database", "main",
+                 "--accounts", f"{self.a},{self.b}")
+        rotated = cli.must("secret", "get", *where)
+        self.assertIn("a rotation manages", cli.expect(1, "secret", "rollback", *where).stderr)
+        told = cli.expect(0, "project", "rollback", "shop", then, "--secrets").stderr
+        self.assertIn("secret shop/dev/db stays as it is, because a rotation manages", told)
+        for change in dict(op="delete"), dict(data=dict(username=self.a, password="first")):
+            self.node.rest.expect(409, "POST", "txn",
+                                  [dict(change, kind="secret", namespace="shop", path="dev/db")])
+        self.assertEqual(cli.must("secret", "get", *where), rotated)
+
     def test_the_old_password_is_retired_after_every_instance_runs_the_new_one(self):
         self.node.rest.set_config("app/url", "${secret:secret/db#password}")
         fast, slow = self.instance("fast"), self.instance("slow", uses=())

@@ -322,6 +322,41 @@ module.exports = {
     await close(page);
   },
 
+  async project_rolls_back_with_its_secrets() {
+    const root = await openShop("root");
+    await write(root, "PUT", "projects/again", { environments: ["dev", "prod"] });
+    await write(root, "PUT", "users/again", { roles: [] });
+    await write(root, "POST", "users/again?action=password", { password: "demo" });
+    await write(root, "POST", "projects/again/members", { user: "again", role: "approver" });
+    const store = (value) =>
+      write(root, "POST", "txn", [
+        ...["dev", "prod"].map((environment) => ({ environment, key: "again/mode", value })),
+        { kind: "secret", namespace: "again", path: "dev/db", data: { password: `pw-${value}` } },
+      ]);
+    const { revision } = await store("good");
+    await store("bad");
+    const page = await openShop("again", "#/project?project=again");
+    await page.hit("Roll back…");
+    await page.getByLabel("Back to").selectOption("revision");
+    await page.getByLabel("Revision", { exact: true }).fill(String(revision));
+    await page.getByLabel("Roll back the secrets too").check();
+    await accessible(page);
+    await page.hit("Review");
+    await page.see("3 changes: 3 changed.");
+    await page.see("Secret again/dev/db");
+    await page.see("It passes all checks.");
+    assert.strictEqual(await offered(page, "Save as draft"), 0);
+    assert.doesNotMatch(await page.locator("body").innerText(), /pw-/);
+    await page.hit("Roll back");
+    await page.see(`again is rolled back to revision ${revision}.`);
+    await becomes(() => card(page, "Configs").getByText("good").count(), 2);
+    const secret = await write(root, "GET", "secrets/dev/db?namespace=again");
+    assert.deepStrictEqual([secret.version, secret.data], [3, { password: "pw-good" }]);
+    await write(root, "DELETE", "projects/again");
+    await close(page);
+    await close(root);
+  },
+
   async project_roles_are_not_guessed_from_their_names() {
     const root = await openShop("root");
     await write(root, "PUT", "roles/owner@corp", { permissions: [] });

@@ -96,6 +96,18 @@ static bool print_effective(const json_t *item)
     return whole;
 }
 
+/* The server shows no value of a secret. */
+static void print_secret_versions(const json_t *item)
+{
+    long long is = jsonr_get_integer(item, "version"), old = jsonr_get_integer(item, "restores");
+    if (!is)
+        puts("  its newest version is marked as deleted");
+    else if (old)
+        printf("  version %lld has the fields of version %lld\n", is, old);
+    else
+        printf("  version %lld\n", is);
+}
+
 static void print_item(const json_t *item)
 {
     static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
@@ -119,7 +131,9 @@ static void print_item(const json_t *item)
     const json_t *first = json_array_get(json_object_get(item, "diff"), 0);
     bool replaced = first && !jsonr_get_string(first, "path")[0] && json_object_get(to, "value");
     bool brief = effective || (terminal && (replaced || json_object_get(to, "audience")));
-    if (!brief || !print_effective(item) || !terminal)
+    if (strcmp(kind, "secret") == 0)
+        print_secret_versions(item);
+    else if (!brief || !print_effective(item) || !terminal)
         print_difference(shown);
     json_array_foreach(json_object_get(item, "new_secret_references"), i, op)
     {

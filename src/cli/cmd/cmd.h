@@ -75,6 +75,10 @@ int cli_complete(int argc, char **argv);
 int cli_run_diff_command(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
 /* Turns `rollback KEY` into `rollback previous KEY`, and leaves other command lines as they are. */
 void rollback_add_default_target(struct options *o, struct arena *arena);
+/* Returns the request's field for a revision, a version such as v3 or "previous", a duration such
+ * as 1h, or a time, which the server parses. Returns NULL for a key, such as v2/url or 404-page. */
+const char *rollback_target_field(const char *word, struct arena *arena);
+int cli_run_project_rollback(const struct options *o, struct arena *arena);
 /* True if the argument of `confman apply` names a directory. */
 bool cli_is_directory(const char *path);
 /* Runs `draft publish ID --rollout`. */

@@ -146,11 +146,13 @@ int directory_confine_changes(const struct options *o, struct span json, struct 
         list = jdoc_get_typed(list, "changes", JDOC_ARRAY);
     for (uint32_t i = 0; list && i < list->n; i++) {
         const struct jdoc *change = &list->items[i];
-        if (span_is(jdoc_get_text(change, "kind"), "environment") ||
-            !span_is(project_name_of(jdoc_get_text(change, "key")), o->project))
+        struct span kind = jdoc_get_text(change, "kind");
+        struct span owner = span_is(kind, "secret") ? jdoc_get_text(change, "namespace")
+                                                    : project_name_of(jdoc_get_text(change, "key"));
+        if (span_is(kind, "environment") || !span_is(owner, o->project))
             return cli_error(EXIT_USAGE,
-                             "apply: change %u of %s is not of a config or flag of project %s; "
-                             "give its full name, or select no project",
+                             "apply: change %u of %s is not of a config, flag or secret of project "
+                             "%s; give its full name, or select no project",
                              i + 1, o->args[0], o->project);
     }
     return EXIT_DONE;

@@ -810,6 +810,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     check_definition(c, op, key);
+    config_check_secret_write(c, key);
     *configs = *configs || impact_analysis_applies_to_key(key);
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)))
         return true;

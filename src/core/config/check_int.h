@@ -60,3 +60,5 @@ void config_check_flag_needs(struct validator *c, const struct kv_put *put);
 void config_check_flag_switch(struct validator *c, const struct kv_op *op, struct span key);
 /* Checks the secrets that a config uses after it is put or deleted (secret_refs.c). */
 void config_check_secret_refs(struct validator *c, struct span key, bool deletes);
+/* If `key` is a secret, refuses a write that takes from it what a config still refers to. */
+void config_check_secret_write(struct validator *c, struct span key);

@@ -40,6 +40,7 @@ struct span config_build_store_key(struct arena *arena, struct span environment,
 void config_split_key(struct span full, struct span *environment, struct span *key);
 
 #define CONFIG_TYPE_RULE "must be string, number, boolean, json or bytes"
+extern const char *const config_type_names[KV_TYPE_COUNT];
 /* Parses a type name. Returns false if there is no such type. */
 bool config_type_parse(const struct jdoc *name, uint8_t *type);
 bool config_value_is_text(struct span value, uint8_t type);
@@ -113,6 +114,9 @@ struct config_list_tags;
 struct links;
 struct rollout_index;
 struct rollout_view;
+struct change;
+struct change_set;
+struct secret_change;
 struct config_callbacks {
     struct config_list_tags *list_tags; /* NULL if lists of configs get no ETag */
     /* Returns a hash that changes when the caller's identity, any config or the permissions change,
@@ -138,6 +142,12 @@ struct config_callbacks {
      * exists, and its data must not reach the caller. May be NULL. */
     enum err (*peek_secret)(void *context, struct span name_space, struct span path,
                             struct span *data);
+    /* The next two are set if the request changes secrets (restore/secret_change.h). The first sets
+     * x->value to the secret's new record, unless a rollback leaves it; *why may explain that or
+     * an error. The second is peek_secret for such a record. */
+    enum err (*seal_secret)(void *context, struct change_set *c, const struct secret_change *s,
+                            struct change *x, struct arena *arena, const char **why);
+    enum err (*peek_record)(void *context, struct span key, struct span record, struct span *data);
     /* Adds a warning, shorter than CHANGE_WARNING_MAX, to a write's response. May be NULL. */
     void (*warn)(void *context, const char *text);
     /* True if the service has an instance with this tag (any instance if the tag is empty). If the
@@ -386,6 +396,7 @@ struct change {
     bool there; /* true if the key existed before the write */
     /* The key's stored version. Valid only in the event loop iteration that planned the change. */
     const struct kv_version *before;
+    int64_t restores; /* If a rollback writes a secret, this is the version that it copies. */
 };
 
 /* A validation error or a failed precondition in a change request. */
@@ -487,13 +498,15 @@ struct change_set {
     int64_t version;  /* the version to restore, in a rollback of a single key */
     /* The request's JSON array of changes. */
     const struct jdoc *list;
-    const char *list_at;         /* JSON Pointer to `list` */
-    struct span environment;     /* default for changes that name no environment */
-    struct import *import;       /* NULL unless this is an import */
-    struct draft_request *draft; /* NULL unless this is a draft request */
-    struct promotion *promotion; /* NULL unless this is a promotion */
-    struct undo *undo;           /* NULL unless this is an undo */
-    bool only_lists;             /* The changes are only listed, and not validated as a write. */
+    const char *list_at;              /* JSON Pointer to `list` */
+    struct span environment;          /* default for changes that name no environment */
+    struct import *import;            /* NULL unless this is an import */
+    struct draft_request *draft;      /* NULL unless this is a draft request */
+    struct promotion *promotion;      /* NULL unless this is a promotion */
+    struct undo *undo;                /* NULL unless this is an undo */
+    struct project_rollback *project; /* NULL unless this is the rollback of a project */
+    struct secret_writes *secrets;    /* NULL unless the request may change secrets */
+    bool only_lists; /* The changes are only listed, and not validated as a write. */
     /* `services` holds the request's changes to the service registry. It is NULL if there are none
      * or the endpoint accepts none. Other modules parse those changes, and put the store operations
      * for them in `more`. */

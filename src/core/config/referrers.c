@@ -316,18 +316,34 @@ static void match_secret(void *context, const struct reference *r)
         s->field = arena_copy(s->arena, r->member);
 }
 
-/* True if `v`, which is a value of the config `key`, would break. A reference with "@env" leads to
+/* True if the environment of the secret's folder gets the config `name` from `ancestor`. */
+static bool inherits_after_write(const struct secret_referrers *s, struct span ancestor,
+                                 struct span name, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    struct typed_value any;
+    bool fresh;
+    size_t i = 0;
+    size_t n = environment_ancestry_after_txn(s->kv, s->loss->txn, s->folder, 0, arena, chain);
+    while (i < n && !span_equal(chain[i], ancestor) &&
+           !config_lookup_after_txn(s->kv, s->loss->txn, NULL,
+                                    config_build_store_key(arena, chain[i], name), 0, &fresh, &any))
+        i++;
+    return i < n && span_equal(chain[i], ancestor);
+}
+
+/* True if `v`, a value of the config `key`, would break. A reference with "@env" leads to
  * the secret only if the environment of its folder reads that config. */
-static bool would_break(struct secret_referrers *s, struct span key, const struct kv_version *v)
+static bool would_break(struct secret_referrers *s, struct span key, struct typed_value v)
 {
     struct span environment, name;
     struct arena scratch;
     s->breaks = false;
     config_split_key(key, &environment, &name);
     arena_open(&scratch, s->arena->alloc);
-    if (v && (s->path.data != s->env_path.data || span_equal(environment, s->folder) ||
-              environment_inherits_key(s->kv, s->folder, environment, name, &scratch)))
-        config_for_each_reference(kv_value(v), v->type, &scratch, match_secret, s);
+    if (s->path.data != s->env_path.data || span_equal(environment, s->folder) ||
+        inherits_after_write(s, environment, name, &scratch))
+        config_for_each_reference(v.value, v.type, &scratch, match_secret, s);
     arena_close(&scratch);
     return s->breaks;
 }
@@ -346,7 +362,10 @@ static bool report_secret_referrer(void *context, struct span key)
     struct secret_referrers *s = context;
     struct config_error f;
     struct span environment, name;
-    if (!would_break(s, key, kv_get(s->kv, key, 0)))
+    struct typed_value v;
+    bool fresh;
+    if (!config_lookup_after_txn(s->kv, s->loss->txn, NULL, key, 0, &fresh, &v) ||
+        !would_break(s, key, v))
         return true;
     config_split_key(key, &environment, &name);
     dangling_build_error(s->world, LINK_CONFIG, key, environment, name, s->arena, &f);
@@ -366,7 +385,8 @@ static void report_rollout(struct secret_referrers *s)
             const struct rollout_change *c = &r->plan.changes[k];
             struct keys_buffer buffer;
             struct span staged = rollout_build_staged_value_key(r->id, false, c->key, &buffer);
-            if (c->flag || !would_break(s, c->key, kv_get(s->kv, staged, 0)))
+            const struct kv_version *v = c->flag ? NULL : kv_get(s->kv, staged, 0);
+            if (!v || !would_break(s, c->key, (struct typed_value){ kv_value(v), v->type }))
                 continue;
             add_secret_error(s, arena_format_span(s->arena, "rollout %lld", (long long)r->id));
             return;

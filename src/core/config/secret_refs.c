@@ -256,6 +256,21 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
                                SPAN_ARG(project), SPAN_ARG(project)));
 }
 
+/* Reads a secret as it is once the transaction is applied. */
+static enum err peek_after_txn(struct validator *c, struct span name_space, struct span path,
+                               struct span *data)
+{
+    const struct config_callbacks *world = c->callbacks;
+    struct span key = secret_store_key(name_space, path, c->scratch);
+    struct typed_value record;
+    bool written;
+    if (world->peek_record &&
+        config_lookup_after_txn(c->kv, c->resolving.txn, NULL, key, 0, &written, &record) &&
+        written)
+        return world->peek_record(world->context, key, record.value, data);
+    return world->peek_secret(world->context, name_space, path, data);
+}
+
 /* Returns ERR_REFERENCE_UNKNOWN if the field is missing, or an error of reading the secret. */
 static enum err find_field(struct validator *c, const struct secret_use *u)
 {
@@ -265,7 +280,7 @@ static enum err find_field(struct validator *c, const struct secret_use *u)
     struct arena scratch;
     if (c->secret_bytes > RESOLVE_PARSED_MAX)
         return ERR_REFERENCE_LIMIT;
-    enum err e = c->callbacks->peek_secret(c->callbacks->context, u->name_space, u->path, &data);
+    enum err e = peek_after_txn(c, u->name_space, u->path, &data);
     if (e != ERR_OK)
         return e;
     c->secret_bytes += data.len;
@@ -380,6 +395,41 @@ void config_check_secret_refs(struct validator *c, struct span key, bool deletes
     for (size_t i = 0; i < k.project.environments.n && !refused; i++)
         if (!span_equal(k.project.environments.items[i], k.environment))
             refused = check_reader(&k, k.project.environments.items[i]);
+}
+
+/* Returns NULL for the empty data of a missing secret. */
+static const struct jdoc *parse_fields(struct span data, struct arena *arena)
+{
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    return data.len && jdoc_read(data, arena, &doc, &fault) == ERR_OK ? doc : NULL;
+}
+
+void config_check_secret_write(struct validator *c, struct span key)
+{
+    const struct config_callbacks *world = c->callbacks;
+    struct span before = SPAN_NONE, after = SPAN_NONE;
+    if (!world->peek_record || c->consent->forced || !span_starts(key, SPAN(SECRET_ROOT)))
+        return;
+    struct span name = span_from(key, strlen(SECRET_ROOT));
+    struct secret_loss loss = { .path = name, .txn = c->resolving.txn };
+    loss.name_space = span_cut(&loss.path, '/');
+    if (world->peek_secret(world->context, loss.name_space, loss.path, &before) != ERR_OK)
+        return;
+    if (peek_after_txn(c, loss.name_space, loss.path, &after) == ERR_OK) {
+        loss.before = parse_fields(before, c->scratch);
+        loss.after = parse_fields(after, c->scratch);
+    }
+    struct config_errors broken = secret_find_referrers(world, c->kv, &loss, c->scratch);
+    for (size_t i = 0; i < broken.n; i++) {
+        struct config_error f = { .by = broken.items[i].by,
+                                  .name = arena_copy(c->arena, broken.items[i].name),
+                                  .message = ARENA_JOIN(c->arena, SPAN("secret "), name, SPAN(": "),
+                                                        broken.items[i].message) };
+        add_error(c, ERR_REFERRED, &f);
+    }
+    mem_wipe((void *)(uintptr_t)before.data, before.len);
+    mem_wipe((void *)(uintptr_t)after.data, after.len);
 }
 
 void secret_refs_find_missing(const struct config_callbacks *world, const struct kv *kv,

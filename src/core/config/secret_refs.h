@@ -20,6 +20,7 @@ struct secret_loss {
     struct span name_space, path;
     /* The secret's data before and after a new version. Both are NULL for a deletion. */
     const struct jdoc *before, *after;
+    const struct kv_txn *txn; /* whose writes of configs count as applied; may be NULL */
 };
 /* Returns one error for each config that the write would break, and one for a running rollout. */
 struct config_errors secret_find_referrers(const struct config_callbacks *world,

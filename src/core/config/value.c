@@ -4,7 +4,7 @@
 #include "core/config/config_int.h"
 #include "wire/protobuf/protobuf.h"
 
-static const char *const type_names[KV_TYPE_COUNT] = { [KV_BYTES] = "bytes",
+const char *const config_type_names[KV_TYPE_COUNT] = { [KV_BYTES] = "bytes",
                                                        [KV_STRING] = "string",
                                                        [KV_NUMBER] = "number",
                                                        [KV_BOOLEAN] = "boolean",
@@ -19,7 +19,8 @@ static const uint8_t default_types[] = {
 bool config_type_parse(const struct jdoc *name, uint8_t *kind)
 {
     uint8_t t = 0;
-    while (t < KV_TYPE_COUNT && (name->type != JDOC_STRING || !span_is(name->text, type_names[t])))
+    while (t < KV_TYPE_COUNT &&
+           (name->type != JDOC_STRING || !span_is(name->text, config_type_names[t])))
         t++;
     *kind = t;
     return t < KV_TYPE_COUNT;
@@ -128,7 +129,8 @@ static const char *type_error(struct span key, uint8_t before, uint8_t after, st
     return arena_format(arena,
                         "%s has the type %s, which the new value does not fit; correct the value, "
                         "or change the type with --force or confman config set --type %s",
-                        config_label(key, arena), type_names[before], type_names[after]);
+                        config_label(key, arena), config_type_names[before],
+                        config_type_names[after]);
 }
 
 static const struct kv_version *effective_config(const struct kv *kv, struct span key,
@@ -249,5 +251,5 @@ void config_write_value_and_type_json(struct jsonw *w, struct span value, uint8_
     config_write_value_as_json(w, value, type);
     jsonw_put_text(w, "type",
                    config_value_is_text(value, type) ? SPAN("string")
-                                                     : span_text(type_names[type]));
+                                                     : span_text(config_type_names[type]));
 }

@@ -196,6 +196,8 @@ struct secret_ask {
     int64_t version;              /* GET: 0 is the newest */
     bool has_check;
     bool unversioned; /* PUT: earlier versions are dropped, as in Vault's KV version 1 */
+    bool rolls_back;  /* PUT: the data are those of the version `restores` */
+    int64_t restores; /* 0 is the previous version */
     /* With has_check. PUT: the newest version must be this, and 0 means that there is none.
      * CONFIGURE: the secret's updated_ms. SETTINGS_PUT: the version of the settings. */
     int64_t check;
@@ -248,7 +250,8 @@ struct secret_answer {
     struct span data;                       /* GET, SUBKEYS: clear; EXPORT */
     const struct secret_settings *settings; /* of the secret's namespace */
     int64_t settings_version;
-    bool written; /* The request has changed something. */
+    int64_t restored; /* the version that a rollback has copied */
+    bool written;     /* The request has changed something. */
     int64_t now_ms;
     const struct span *names; /* LIST: those with more below them end with "/" */
     size_t n_names;

@@ -247,7 +247,7 @@ static const char *secret_action(struct action *a, const struct secret_ask *s, b
         [SECRET_UNDELETE] = "secret.undelete", [SECRET_DESTROY] = "secret.destroy",
         [SECRET_REMOVE] = "secret.remove",     [SECRET_CONFIGURE] = "secret.configure",
     };
-    const char *id = PICK(by_verb, s->verb);
+    const char *id = s->rolls_back ? "secret.roll_back" : PICK(by_verb, s->verb);
     /* The first write in a namespace is preceded by that of its encryption key. */
     a->step = id && proposed && !a->n;
     if (id && !proposed && !a->n)
@@ -303,6 +303,8 @@ static const char *database_action(struct action *a, const struct database_reque
 static const char *change_action(struct action *a, const struct rest_call *rest)
 {
     const struct change_set *c = rest ? rest->change : NULL;
+    /* The first secret of a namespace is preceded by the write of its encryption key. */
+    a->step = c && span_starts(a->other, keys_prefix(KEYS_SEAL));
     const char *id = NULL;
     if (c && c->draft && c->draft->id)
         a->draft = c->draft->id;

@@ -314,7 +314,7 @@ static const char *explain_request(const struct denial *d, const struct request 
 static const char *explain_changes(const struct denial *d, const struct change_set *c)
 {
     const char *text = NULL;
-    for (size_t i = 0; c && !c->gathers && i < c->n && !text; i++)
+    for (size_t i = 0; c && (!c->gathers || c->project) && i < c->n && !text; i++)
         text = explain_write(d, c->items[i].deletes ? CALL_DELETE : CALL_PUT, c->items[i].key);
     return text;
 }
@@ -360,7 +360,8 @@ static bool has_stored_keys(const struct rest_call *rest)
 {
     if (rest->route == ROUTE_TXN || rest->route == ROUTE_IMPORT)
         return rest->change && rest->change->services; /* An instance can replace another one. */
-    return rest->change || rest->rollout || rest->route == ROUTE_CONFLICT;
+    return (rest->change && !rest->change->project) || rest->rollout ||
+           rest->route == ROUTE_CONFLICT;
 }
 
 const char *explain_rest_denial(struct call *call)
@@ -378,7 +379,8 @@ const char *explain_rest_denial(struct call *call)
         return explain_service(&d, rest->service);
     if (rest->secret && rest->request.type == REQUEST_RANGE)
         return explain_secret(&d, rest);
-    const char *text = rest->route == ROUTE_TXN ? explain_changes(&d, rest->change) : NULL;
+    const char *text =
+        rest->change && !rest->change->import ? explain_changes(&d, rest->change) : NULL;
     text = text ? text : explain_request(&d, &rest->request);
     for (size_t i = 0; i < rest->n_also && !text; i++)
         text = explain_request(&d, &rest->also[i]);

@@ -131,6 +131,7 @@ void large_begin(struct large **out, struct call_request *request)
     x->call = call;
     x->request = request;
     alloc_heap(&x->heap);
+    x->heap.wipes = call->rest->change->secrets != NULL;
     arena_open(&x->arena, &x->heap);
     x->user = arena_copy(&x->arena, user);
     buf_open(&x->file, &n->alloc);

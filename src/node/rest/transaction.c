@@ -4,11 +4,12 @@
 #include "api/rest/change/transaction.h"
 #include "api/rest/service/service.h"
 #include "core/config/change/planner.h"
+#include "core/config/restore/secret_change.h"
 #include "node/rest/rest_int.h"
 
 struct transaction {
     struct call_request request;
-    struct request read;      /* The initial read, whose rate limits have been applied. */
+    struct request read; /* The initial read, whose rate limits have been applied. */
     struct large *large; /* NULL unless the changes are planned in steps */
     struct draft_listing listing;
 };
@@ -164,6 +165,9 @@ static void committed(struct call_request *request, const struct reply *reply)
         plan_next_part(request);
         return;
     }
+    const struct change_set *c = call->rest->change;
+    for (size_t i = 0; c->secrets && i < c->n; i++)
+        call->node->metrics.secrets_written += change_is_of_secret(&c->items[i]);
     call->node->metrics.changes_written++;
     rest_respond_change_applied(call->rest, call->node->machine.kv, reply, &call->arena, &a);
     call_answer_http(call, &a);

@@ -96,19 +96,20 @@ bool secrets_has_login(struct node *n, struct span name_space, struct span path,
     return has;
 }
 
-bool secrets_check_rotation(struct call *call, struct span data)
+bool secrets_keeps_login(struct node *n, const struct secret_ask *a, struct span data)
 {
-    struct node *n = call->node;
-    const struct secret_ask *a = call->rest->secret;
     if (!secrets_is_rotated(n, a))
         return true;
     const struct jdoc *doc = parse(n, data);
-    if (doc && secrets_has_login(n, a->name_space, a->path, jdoc_get_text(doc, "username"),
-                                 jdoc_get_text(doc, "password")))
+    return doc && secrets_has_login(n, a->name_space, a->path, jdoc_get_text(doc, "username"),
+                                    jdoc_get_text(doc, "password"));
+}
+
+bool secrets_check_rotation(struct call *call, struct span data)
+{
+    if (secrets_keeps_login(call->node, call->rest->secret, data))
         return true;
-    secrets_refuse(call, ERR_DATABASE_CONFLICT,
-                   "a rotation manages the username and password of this secret; change other "
-                   "fields with confman secret patch, or run confman rotation stop first");
+    secrets_refuse(call, ERR_DATABASE_CONFLICT, SECRET_IS_ROTATED);
     return false;
 }
 

@@ -219,7 +219,7 @@ bool secrets_check_fields(struct call *call, struct span data)
     /* Naming the fields would be a read of the secret without an audit record. */
     if (allowed)
         call->rest->warning =
-            !r.drops || a->verb == SECRET_PATCH
+            !r.drops || a->verb == SECRET_PATCH || a->rolls_back
                 ? NULL
                 : arena_format(&call->arena,
                                "this write drops %zu field%s of the previous version; confman "

@@ -21,6 +21,7 @@ struct secret_work {
     struct secret_settings settings;
     int64_t mod_revision; /* revision of the record that was read; 0 if it did not exist */
     struct secret_version added;
+    int64_t restored;         /* the version that a rollback copies */
     uint8_t made[CIPHER_KEY]; /* INIT, MIGRATE: the new seal key */
     unsigned polls;           /* waits of seal_check_regions */
 };
@@ -65,6 +66,7 @@ static void respond(const struct secret_work *w, struct secret_answer *a)
 {
     a->settings = &w->settings;
     a->ask = w->call->rest->secret;
+    a->restored = a->ask->rolls_back ? w->restored : 0;
     a->now_ms = loop_wall_ms(w->call->node->loop);
     (w->responder ? w->responder->result : respond_rest)(w->call, a);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
@@ -111,11 +113,24 @@ static void respond_list(struct call *call, const struct kv_range_result *range)
 
 /* ---- reading ---- */
 
-static enum err settings_of(struct node *n, struct span name_space, struct secret_settings *out)
+enum err secrets_read_settings(struct node *n, struct span name_space, struct secret_settings *out)
 {
     const struct kv_version *v = secrets_store_get(n, secret_settings_key(name_space, &n->turn));
     *out = (struct secret_settings){ 0 };
     return v ? secret_settings_read(kv_value(v), out) : ERR_OK;
+}
+
+enum err secrets_open_data(struct node *n, const struct secret_ask *a,
+                           const struct secret_version *v, const uint8_t *key, struct span *data)
+{
+    struct buf b;
+    buf_open(&b, n->turn.alloc);
+    bool opened = cipher_open(
+        key, seal_build_aad(n, SECRET_OF_DATA, a->name_space, a->path, v->number), v->sealed, &b);
+    if (opened)
+        *data = arena_copy(&n->turn, buf_all(&b));
+    buf_close_wiped(&b);
+    return opened ? ERR_OK : ERR_CORRUPT;
 }
 
 enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
@@ -123,24 +138,16 @@ enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
 {
     uint8_t inner[CIPHER_KEY];
     struct key_ring ring = ring_of_namespace(n, a->name_space);
-    struct buf b;
     enum err e = ring_unwrap_key(
         n, &ring, v->key, seal_build_aad(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
         v->wrapped, inner);
-    buf_open(&b, n->turn.alloc);
-    if (e == ERR_OK &&
-        !cipher_open(inner, seal_build_aad(n, SECRET_OF_DATA, a->name_space, a->path, v->number),
-                     v->sealed, &b))
-        e = ERR_CORRUPT;
     if (e == ERR_OK)
-        *data = arena_copy(&n->turn, buf_all(&b));
-    cipher_wipe(b.data, b.len);
-    buf_close(&b);
+        e = secrets_open_data(n, a, v, inner, data);
     cipher_wipe(inner, sizeof(inner));
     return e;
 }
 
-static bool is_readable(struct node *n, const struct secret_version *v)
+bool secrets_is_readable(struct node *n, const struct secret_version *v)
 {
     return v && !v->destroyed && !secret_deleted(v, loop_wall_ms(n->loop));
 }
@@ -152,7 +159,7 @@ static void get_secret(struct call *call, struct secret_work *w)
     struct secret_version *v = secret_find(&w->secret, ask->version);
     struct secret_answer a = { .secret = &w->secret, .version = v };
     enum err e = w->settings.reason_required && !ask->reason.len ? ERR_REASON_REQUIRED
-                 : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
+                 : !secrets_is_readable(n, v)                    ? ERR_SECRET_NOT_FOUND
                  : secrets_is_withheld(n, ask)                   ? ERR_ROTATION_PAUSED
                                                : secrets_decrypt_version(n, ask, v, &a.data);
     audit_log_secret_read(call, ask, v ? v->number : ask->version, e);
@@ -182,7 +189,7 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
     if (e == ERR_OK)
         e = audit_permits_secrets(n);
     if (e == ERR_OK)
-        e = settings_of(n, ask->name_space, &settings);
+        e = secrets_read_settings(n, ask->name_space, &settings);
     if (e == ERR_OK && settings.reason_required && !ask->reason.len)
         e = ERR_REASON_REQUIRED;
     if (e == ERR_OK && secrets_is_withheld(n, ask))
@@ -191,8 +198,8 @@ static enum err read_newest(struct call *call, const struct secret_ask *ask,
         e = v ? secret_read(kv_value(v), s) : ERR_SECRET_NOT_FOUND;
     struct secret_version *newest = e == ERR_OK ? secret_find(s, 0) : NULL;
     if (e == ERR_OK)
-        e = is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, &out->data)
-                                   : ERR_SECRET_NOT_FOUND;
+        e = secrets_is_readable(n, newest) ? secrets_decrypt_version(n, ask, newest, &out->data)
+                                           : ERR_SECRET_NOT_FOUND;
     out->version = newest ? newest->number : 0;
     if (e == ERR_OK) /* the ciphertext differs even if a version number is used again */
         out->fingerprint = siphash((struct siphash_key){ 0 }, newest->sealed, SPAN_NONE);
@@ -229,8 +236,8 @@ enum err secrets_peek(struct node *n, struct span name_space, struct span path, 
     if (e != ERR_OK)
         return e;
     const struct secret_version *newest = secret_find(&s, 0);
-    return is_readable(n, newest) ? secrets_decrypt_version(n, &ask, newest, data)
-                                  : ERR_SECRET_NOT_FOUND;
+    return secrets_is_readable(n, newest) ? secrets_decrypt_version(n, &ask, newest, data)
+                                          : ERR_SECRET_NOT_FOUND;
 }
 
 /* ---- writing ---- */
@@ -264,18 +271,22 @@ static int64_t next_number(struct node *n, const struct secret_ask *a, const str
     return secret_next_number(s, era, writes > 0 ? writes : 0);
 }
 
+struct secret_version secrets_next_version(struct node *n, const struct secret_ask *a,
+                                           const struct secret *s,
+                                           const struct secret_settings *all)
+{
+    int64_t now_ms = loop_wall_ms(n->loop);
+    /* The password in use must not expire. */
+    int64_t deleted_ms = secrets_is_rotated(n, a) ? 0 : secret_deleted_then(s, all, now_ms);
+    return (struct secret_version){ next_number(n, a, s), now_ms, .deleted_ms = deleted_ms };
+}
+
 static enum err add_version(struct node *n, const struct secret_ask *a, struct span data,
                             struct secret_work *w)
 {
-    int64_t now_ms = loop_wall_ms(n->loop);
     if (a->unversioned)
         w->secret.n = 0;
-    struct secret_version v = { .number = next_number(n, a, &w->secret),
-                                .created_ms = now_ms,
-                                .deleted_ms =
-                                    secret_deleted_then(&w->secret, &w->settings, now_ms) };
-    if (secrets_is_rotated(n, a))
-        v.deleted_ms = 0; /* The password in use must not expire. */
+    struct secret_version v = secrets_next_version(n, a, &w->secret, &w->settings);
     enum err e = secrets_encrypt_version(n, a, data, &v);
     if (e != ERR_OK)
         return e;
@@ -290,7 +301,7 @@ enum err secrets_plan_version(struct node *n, struct txn *t, const struct secret
     struct span key = secret_store_key(a->name_space, a->path, t->arena);
     const struct kv_version *v = secrets_store_get(n, key);
     struct buf b;
-    enum err e = settings_of(n, a->name_space, &w->settings);
+    enum err e = secrets_read_settings(n, a->name_space, &w->settings);
     if (e != ERR_OK || (v && (e = secret_read(kv_value(v), &w->secret)) != ERR_OK) ||
         (e = add_version(n, a, data, w)) != ERR_OK)
         return e;
@@ -331,8 +342,8 @@ static enum err apply_patch(struct node *n, const struct secret_ask *a, struct s
     struct secret_version *v = secret_find(&w->secret, 0);
     struct span before;
     struct buf b;
-    enum err e =
-        is_readable(n, v) ? secrets_decrypt_version(n, a, v, &before) : ERR_SECRET_NOT_FOUND;
+    enum err e = secrets_is_readable(n, v) ? secrets_decrypt_version(n, a, v, &before)
+                                           : ERR_SECRET_NOT_FOUND;
     if (e != ERR_OK)
         return e;
     buf_open(&b, n->turn.alloc);
@@ -348,14 +359,15 @@ static enum err apply_patch(struct node *n, const struct secret_ask *a, struct s
 }
 
 /* Adds a version. If keys are missing, the node first creates them and the request then
- * restarts. */
-static void put_secret(struct call *call, struct secret_work *w)
+ * restarts. `data` is the request's, or that of the old version in a rollback. */
+static void put_secret(struct call *call, struct secret_work *w, struct span data)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
     struct key_ring ring = ring_of_namespace(n, a->name_space);
-    struct span data = a->data;
-    enum err e = secret_check(&w->secret, &w->settings, a);
+    /* A rollback starts from the stored versions, so it overwrites nothing unseen. */
+    enum err e =
+        a->rolls_back && !a->has_check ? ERR_OK : secret_check(&w->secret, &w->settings, a);
     w->added = (struct secret_version){ 0 };
     if (e == ERR_OK) {
         w->step = STEP_KEYS;
@@ -364,7 +376,7 @@ static void put_secret(struct call *call, struct secret_work *w)
     }
     if (e == ERR_OK && a->verb == SECRET_PATCH)
         e = apply_patch(n, a, w, &data);
-    bool merged = data.data != a->data.data;
+    bool merged = e == ERR_OK && a->verb == SECRET_PATCH;
     bool refused =
         e == ERR_OK && !(secrets_check_rotation(call, data) && secrets_check_fields(call, data));
     if (e == ERR_OK && !refused)
@@ -383,6 +395,32 @@ static void put_secret(struct call *call, struct secret_work *w)
         write_record(call, w);
     else
         fail_request(w, e);
+}
+
+static void roll_back(struct call *call, struct secret_work *w)
+{
+    const struct secret_ask *a = call->rest->secret;
+    struct secret_restore r = { a, &w->secret, .settings = &w->settings,
+                                .user = call_get_running_request(call)->user };
+    const char *why;
+    enum err e = secrets_find_rollback_version(call->node, a, &w->secret, &r.old, &why);
+    if (e == ERR_OK && a->has_check)
+        e = secret_check(&w->secret, &w->settings, a);
+    if (e == ERR_OK)
+        e = secrets_read_old_version(call, &r);
+    if (e != ERR_OK) {
+        secrets_refuse(call, e, why);
+        return;
+    }
+    w->restored = r.old->number;
+    if (r.data.len) {
+        put_secret(call, w, r.data);
+        cipher_wipe((void *)(uintptr_t)r.data.data, r.data.len);
+        return;
+    }
+    call->rest->warning = "the secret has these fields already, so no version was written";
+    call_audit_no_op_write(call_get_running_request(call));
+    respond(w, &(struct secret_answer){ .version = secret_find(&w->secret, 0) });
 }
 
 /* Replaces a->custom with the result of merging it into the secret's custom metadata. */
@@ -602,7 +640,7 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
-    bool deleted = known.version && !is_readable(call->node, known.version);
+    bool deleted = known.version && !secrets_is_readable(call->node, known.version);
     bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);
     const char *misplaced = creates ? secrets_folder_error(call) : NULL;
     if (misplaced) {
@@ -616,7 +654,7 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     else if (a->verb == SECRET_VERSIONS || (a->verb == SECRET_PATCH && w->responder && deleted))
         respond(w, &known);
     else if (a->verb == SECRET_PUT || a->verb == SECRET_PATCH)
-        put_secret(call, w);
+        put_secret(call, w, a->data);
     else
         change_secret(call, w);
 }
@@ -627,7 +665,7 @@ static void execute_request(struct call *call, struct secret_work *w)
 {
     struct node *n = call->node;
     const struct secret_ask *a = call->rest->secret;
-    enum err e = settings_of(n, a->name_space, &w->settings);
+    enum err e = secrets_read_settings(n, a->name_space, &w->settings);
     if (e != ERR_OK) {
         fail_request(w, e);
         return;
@@ -650,8 +688,10 @@ static void execute_request(struct call *call, struct secret_work *w)
         if (!v)
             w->secret = (struct secret){ 0 };
         e = v ? secret_read(kv_value(v), &w->secret) : ERR_OK;
+        if (e == ERR_OK && a->rolls_back && !v)
+            e = ERR_SECRET_NOT_FOUND;
         if (e == ERR_OK)
-            execute_on_secret(call, w);
+            (a->rolls_back ? roll_back : execute_on_secret)(call, w);
         else
             fail_request(w, e);
     }

@@ -96,6 +96,44 @@ enum err seal_rotate_root_key(struct call *call) MUST_CHECK;
 enum err ring_rewrap(struct node *n, const struct key_ring *r, const struct secret_keys *before,
                      struct buf *out) MUST_CHECK;
 
+/* ---- secret.c ---- */
+
+enum err secrets_read_settings(struct node *n, struct span name_space,
+                               struct secret_settings *out) MUST_CHECK;
+/* False if the version is NULL, deleted or destroyed. */
+bool secrets_is_readable(struct node *n, const struct secret_version *v);
+/* Decrypts a version with its data key, into the per-iteration arena. */
+enum err secrets_open_data(struct node *n, const struct secret_ask *a,
+                           const struct secret_version *v, const uint8_t *key,
+                           struct span *data) MUST_CHECK;
+/* Returns the version that a write adds now, still without its boxes. */
+struct secret_version secrets_next_version(struct node *n, const struct secret_ask *a,
+                                           const struct secret *s,
+                                           const struct secret_settings *all);
+
+/* ---- rollback.c ---- */
+
+/* Finds the version that the rollback of one secret asks for. *why may explain an error. */
+enum err secrets_find_rollback_version(struct node *n, const struct secret_ask *a, struct secret *s,
+                                       const struct secret_version **out,
+                                       const char **why) MUST_CHECK;
+/* Returns why no rollback may give the secret `s` the fields of `old`, or NULL. */
+const char *secrets_why_not_restored(struct node *n, const struct secret_ask *a, struct secret *s,
+                                     const struct secret_version *old);
+struct secret_restore {
+    const struct secret_ask *ask;
+    struct secret *secret; /* as it is now */
+    const struct secret_settings *settings;
+    const struct secret_version *old;   /* secrets_why_not_restored must allow it */
+    const struct secret_writes *backup; /* has the keys for a version that is not stored */
+    struct span user;                   /* the caller, who may read and write the secret */
+    /* The result: the old fields, or an empty span if the secret has them already. They are in the
+     * per-iteration arena, and the caller must wipe them. */
+    struct span data;
+};
+/* Reads the old version with the checks and the audit record of any read. */
+enum err secrets_read_old_version(struct call *call, struct secret_restore *r) MUST_CHECK;
+
 /* ---- rules.c ---- */
 
 /* Returns why the call cannot create a secret at its path, or NULL. */
@@ -113,6 +151,11 @@ bool secrets_check_fields(struct call *call, struct span data); /* for a new ver
 
 bool secrets_is_rotated(struct node *n, const struct secret_ask *a);
 bool secrets_is_withheld(struct node *n, const struct secret_ask *a); /* secrets_withholds_login */
+#define SECRET_IS_ROTATED                                                                          \
+    "a rotation manages the username and password of this secret; change other fields with "       \
+    "confman secret patch, or run confman rotation stop first"
+/* False if the secret is rotated, and the new version `data` has another login. */
+bool secrets_keeps_login(struct node *n, const struct secret_ask *a, struct span data);
 /* Refuses the call and returns false if it would change or delete the login in a rotated secret.
  * `data` is the new version, or empty for a deletion. */
 bool secrets_check_rotation(struct call *call, struct span data);
@@ -236,7 +279,7 @@ struct seal_job {
     uint8_t key[CIPHER_KEY];
     char sealed[SECRET_SEALED_MAX + 1];
     enum err err;
-    int status; /* HTTP status; 0 if there was no response */
+    int status;       /* HTTP status; 0 if there was no response */
     int64_t asked_ms; /* the pause that the service has asked for, or 0 */
     char why[SEAL_WHY_MAX];
     int64_t ttl_s; /* SEAL_TOKEN only; 0 if the token never expires */

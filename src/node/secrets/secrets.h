@@ -47,6 +47,11 @@ void secrets_handle_rest(struct call *call); /* starts a request of /v1/secrets 
 /* Receives the store's reply to a list, a status request or an unseal request. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
 
+/* Takes the reply to the initial read of a change, and passes it on to `resume`. If the change has
+ * secrets, it first creates missing encryption keys, and lets the planner seal. */
+void secrets_prepare_change(struct call *call, const struct reply *reply,
+                            void (*resume)(struct call *call, const struct reply *reply));
+
 /* Returns why no secret can be created at this path, or NULL. */
 const char *secrets_path_error(struct node *n, struct span name_space, struct span path,
                                struct arena *arena);

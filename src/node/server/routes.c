@@ -31,13 +31,18 @@ const struct http_api server_http_apis[] = {
     { NULL, NULL, { "rest", .problem = http_build_error } },
 };
 
+static void plan_change(struct call *call, const struct reply *reply)
+{
+    secrets_prepare_change(call, reply, transaction_on_rest_reply);
+}
+
 /* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the
  * store request that the route's rest_parse_x_request function has built. */
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .submits_writes = true,
                        .answering = polling_clients_record_config_read },
-    on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
+    on_transaction = { .start = call_send_rest_to_store, .replied = plan_change },
     on_secrets     = { .start = secrets_handle_rest, .replied = secrets_on_rest_reply },
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },

@@ -6,6 +6,9 @@
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+#include "api/rest/rest.h"
+#include "base/number.h"
+#include "core/config/restore/project_rollback.h"
 #include "io/file/file.h"
 #include "io/kms/s3.h"
 #include "io/process/process.h"
@@ -239,9 +242,37 @@ static int copy_input(const struct backup_input *in, const char *target)
     return why ? fail(DAMAGED, NULL, why) : 0;
 }
 
+/* Prints a project's part of the backup, for `confman project rollback`. The words are the project,
+ * the environment, "secrets", "time" or "revision", and that value. All but the first may be
+ * empty. */
+static int print_project(struct command *c, char **words)
+{
+    struct node *n = c->node;
+    struct project_rollback r = { span_text(words[0]), span_text(words[1]), .secrets = *words[2] };
+    struct change_set set = { .project = &r, .has_time = strcmp(words[3], "time") == 0 };
+    struct span target = span_text(words[4]);
+    char why[STORAGE_WHY_MAX];
+    struct snapshot_info info;
+    struct buf out;
+    if (set.has_time ? !moment_read(target, &set.at_ms)
+                     : target.len && (!number_read(target, &set.revision) || !set.revision))
+        return fail(USAGE, words[4], "is neither a time like 2026-11-21T09:00:00Z nor a revision");
+    if (snapshot_read_any(c->input.path, &n->machine, false, &info, why) != ERR_OK) {
+        snapshot_print_error(c->input.name, c->input.path, why);
+        return DAMAGED;
+    }
+    buf_open(&out, &n->alloc);
+    const char *error =
+        project_backup_write(&(struct jsonw){ .out = &out }, &set, n->machine.kv, &n->turn);
+    bool printed = !error && write(STDOUT_FILENO, out.data, out.len) == (ssize_t)out.len;
+    buf_close(&out);
+    return printed ? 0 : fail(DAMAGED, c->input.name, error ? error : strerror(errno));
+}
+
 static int run(struct command *c, int argc, char **argv)
 {
-    bool fetches = strcmp(argv[0], "__fetch-backup") == 0;
+    bool extracts = strcmp(argv[0], "__read-project") == 0;
+    bool fetches = extracts || strcmp(argv[0], "__fetch-backup") == 0;
     if (strcmp(argv[0], "list") == 0)
         return run_list(argc, argv);
     if (fetches) {
@@ -259,6 +290,10 @@ static int run(struct command *c, int argc, char **argv)
                      : open_input(c, argv[1], restores || fetches);
     if (status)
         return status;
+    if (extracts)
+        return argc == 7
+                   ? print_project(c, argv + 2)
+                   : fail(USAGE, NULL, "a backup, project or environment cannot start with --");
     if (fetches)
         return c->input.fd < 0 ? 0 : copy_input(&c->input, argv[2]);
     return snapshot_run_command(argc, argv, c->input.path);

@@ -3,13 +3,15 @@
 #include "api/rest/flag/public.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
+#include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/restore/secret_change.h"
 #include "core/config/secret_refs.h"
 
 static const char *word_of(const struct change *x)
 {
-    return x->deletes ? "removed" : x->there ? "changed" : "added";
+    return change_removes(x) ? "removed" : x->there ? "changed" : "added";
 }
 
 static void begin_item(struct jsonw *w, const struct change *x)
@@ -17,6 +19,8 @@ static void begin_item(struct jsonw *w, const struct change *x)
     jsonw_object(w);
     change_encode_key_json_fields(w, x->key);
     jsonw_put_string(w, "change", word_of(x));
+    if (change_is_of_secret(x))
+        rest_write_secret_change(w, x);
 }
 
 static void sides_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
@@ -48,7 +52,8 @@ void change_write_counts(struct jsonw *w, const struct change_set *c)
     /* The last part finds the keys of the earlier ones unchanged, if its plan still lists them. */
     size_t written = c->earlier.changed - c->earlier.removed;
     jsonw_put_number(w, "changed", (int64_t)all.changed);
-    jsonw_put_number(w, "unchanged", c->unchanged > written ? (int64_t)(c->unchanged - written) : 0);
+    jsonw_put_number(w, "unchanged",
+                     c->unchanged > written ? (int64_t)(c->unchanged - written) : 0);
     jsonw_put_number(w, "added", (int64_t)all.added);
     jsonw_put_number(w, "removed", (int64_t)all.removed);
 }
@@ -72,6 +77,7 @@ void change_write_notes(struct jsonw *w, const struct change_set *c, const char 
     jsonw_put_string_if_set(w, "warning", text);
     if (c->file_warnings.len)
         jsonw_put_raw(w, "warnings", c->file_warnings);
+    rest_write_secrets_left(w, c);
     if (c->promotion)
         promote_write(w, c->promotion);
 }
@@ -118,7 +124,7 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
     for (size_t i = 0; i < n; i++) {
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
-        if (whole)
+        if (whole && !change_is_of_secret(&c->items[i]))
             sides_write(w, c, kv, &c->items[i], &budget, arena);
         if (c->draft)
             secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
@@ -159,7 +165,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
         begin_item(w, &c->items[i]);
-        if (v)
+        if (v && !change_is_of_secret(&c->items[i]))
             jsonw_put_number(w, "version", kv_get_cumulative_version_number(v));
         jsonw_object_end(w);
     }

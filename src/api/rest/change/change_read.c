@@ -1,6 +1,7 @@
 /* What is asked of the routes that change several keys. */
 #include "api/rest/change/change.h"
 #include "base/format.h"
+#include "core/config/restore/secret_change.h"
 
 /* ---- bodies ---- */
 
@@ -202,6 +203,7 @@ static enum err read_txn(const struct http_request *http, struct arena *arena,
         return e;
     c->plan = change_set_plan_from_request_items;
     service_parse_change_set(c, arena);
+    secret_writes_open_if_listed(c, arena);
     if (c->list->n > TXN_CHANGES_MAX && (c->services || call->flag_switch))
         return http_refuse(detail, ERR_CHANGES,
                            "a transaction that switches or updates flags, or changes services, can "

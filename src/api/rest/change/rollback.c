@@ -1,6 +1,7 @@
 /* Rollback: what is asked. */
 #include "api/rest/change/change.h"
 #include "base/format.h"
+#include "core/config/restore/project_rollback.h"
 #include "core/flagset/segment.h"
 
 static struct span scope(struct arena *arena, enum keys_prefix_id root, struct span environment,
@@ -35,7 +36,7 @@ static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum ke
 }
 
 /* A key, keys, all below a prefix (of one environment's configs or flags), or everything. */
-static enum err read_scope(struct change_set *c, const struct jdoc *body, struct span in_query,
+static enum err read_scope(struct change_set *c, const struct jdoc *body, bool names_environment,
                            struct arena *arena, const char **detail)
 {
     static const enum keys_prefix_id roots[] = { KEYS_CONFIG, KEYS_FLAG, KEYS_FLAGSET, KEYS_ENV };
@@ -62,7 +63,7 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
     if (everything + has_prefix + (keys != NULL) + (key.len > 0) != 1)
         return ERR_BAD_REQUEST;
     *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
-    if (everything && (jdoc_get(body, "environment") || jdoc_get(body, "kind") || in_query.len))
+    if (everything && (names_environment || jdoc_get(body, "kind")))
         return ERR_BAD_REQUEST;
     c->scopes = ARENA_ARRAY(arena, struct span, sizeof(roots) / sizeof(roots[0]));
     if (keys) {
@@ -125,43 +126,94 @@ static enum err read_target(struct change_set *c, const struct jdoc *body, struc
     return c->has_version && !jdoc_get(body, "key") ? ERR_BAD_REQUEST : ERR_OK;
 }
 
+static enum err read_backup(struct rest_call *call, const struct jdoc *body, struct arena *arena,
+                            const char **detail)
+{
+    static const char *const members[] = { "keys", "root_keys", "namespace_keys", NULL };
+    const struct jdoc *backup = jdoc_get(body, "backup");
+    *detail = "a backup's keys are the state to restore, so leave out time and revision";
+    if (jdoc_get(body, "time") || jdoc_get(body, "revision"))
+        return ERR_BAD_REQUEST;
+    enum err e = change_members(backup, members, arena, detail);
+    if (e != ERR_OK)
+        return e;
+    call->consent.accepted = false; /* Nothing shows that these values were ever validated. */
+    *detail = project_backup_read(call->change, backup, arena);
+    return *detail ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+/* The planner checks the permissions, because only the store knows the project's environments. */
+static enum err read_project(struct rest_call *call, const struct jdoc *body, struct arena *arena,
+                             const char **detail)
+{
+    static const char *const members[] = { "project", "revision",    "time",       "backup",
+                                           "secrets", "environment", "change_log", NULL };
+    struct change_set *c = call->change;
+    struct project_rollback *r = c->project = ARENA_NEW(arena, struct project_rollback);
+    r->name = jdoc_get_text(body, "project");
+    r->environment = call->names_environment ? c->environment : SPAN_NONE;
+    r->arena = arena;
+    c->plan = change_set_plan_project_rollback;
+    c->gathers = call->names_environment = true;
+    enum err e = change_members(body, members, arena, detail);
+    if (e == ERR_OK)
+        e = change_yes(body, "secrets", arena, &r->secrets, detail);
+    if (e != ERR_OK)
+        return e;
+    if ((*detail = project_name_error(r->name)))
+        return ERR_BAD_REQUEST;
+    c->secrets = r->secrets ? secret_writes_open(arena) : NULL;
+    ask_first(call, arena);
+    return jdoc_get(body, "backup") ? read_backup(call, body, arena, detail)
+                                    : read_target(c, body, arena, detail);
+}
+
+static enum err read_environment(const struct http_request *http, const struct jdoc *body,
+                                 struct arena *arena, struct rest_call *call, const char **detail)
+{
+    struct span *environment = &call->change->environment, in_query = SPAN_NONE;
+    bool named = false;
+    enum err e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, environment, detail);
+    if (e == ERR_OK)
+        e = http_query(http->query, "environment", arena, &in_query, &named);
+    if (e != ERR_OK)
+        return e;
+    if (named && !span_equal(in_query, *environment))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "the query and the body name different environments; give only one");
+    call->names_environment = named || jdoc_get(body, "environment");
+    *detail = ENVIRONMENT_RULE;
+    return environment_name_is_valid(*environment) ? ERR_OK : ERR_BAD_REQUEST;
+}
+
 enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                        const char **detail)
 {
     static const char *const members[] = { "revision", "time",        "version",    "kind",
                                            "key",      "keys",        "prefix",     "everything",
-                                           "environment", "change_log", NULL };
+                                           "project",  "environment", "change_log", NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
-    struct span in_query = SPAN_NONE;
-    bool named = false;
     c->plan = change_set_plan_rollback;
     c->verb = "Roll back";
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
     if (e == ERR_OK && (jdoc_get(body, "undo") || jdoc_get(body, "batch")))
         return undo_call(body, arena, call, detail);
-    if (e == ERR_OK)
+    if (e == ERR_OK && !jdoc_get(body, "project"))
         e = change_members(body, members, arena, detail);
     if (e == ERR_OK)
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
     if (e == ERR_OK)
-        e = change_text(body, "environment", ENVIRONMENT_NAME_MAX, arena, &c->environment, detail);
-    if (e == ERR_OK)
-        e = read_target(c, body, arena, detail);
-    if (e == ERR_OK)
-        e = http_query(http->query, "environment", arena, &in_query, &named);
+        e = read_environment(http, body, arena, call, detail);
     if (e != ERR_OK)
         return e;
-    if (named && !span_equal(in_query, c->environment))
-        return http_refuse(detail, ERR_BAD_REQUEST,
-                           "the query and the body name different environments; give only one");
-    *detail = ENVIRONMENT_RULE;
-    if (!environment_name_is_valid(c->environment))
-        return ERR_BAD_REQUEST;
-    e = read_scope(c, body, in_query, arena, detail);
+    if (jdoc_get(body, "project"))
+        return read_project(call, body, arena, detail);
+    e = read_target(c, body, arena, detail);
+    if (e == ERR_OK)
+        e = read_scope(c, body, call->names_environment, arena, detail);
     c->gathers = c->n_scopes > 0 || c->n_keys > change_set_txn_changes_max(c);
-    call->names_environment = named || jdoc_get(body, "environment");
     call->consent.restores_all = jdoc_get_bool(body, "everything");
     if (e == ERR_OK)
         ask_first(call, arena);

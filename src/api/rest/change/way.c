@@ -8,6 +8,7 @@
 #include "api/rest/change/transaction.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "core/config/restore/secret_change.h"
 
 bool change_is_way_parameter(struct span name)
 {
@@ -47,6 +48,10 @@ const char *change_check_way(const struct rest_call *call)
         return "a draft or a rollout is one change, so it excludes parts=true";
     if (c->as && c->services)
         return "changes of services cannot be in a draft or a rollout; send them separately";
+    if (c->secrets && (c->as || call->consent.as_draft))
+        return SECRET_CHANGE_NOT_NOW;
+    if (c->secrets && c->in_parts)
+        return "secrets cannot be written in parts; change them separately";
     if (c->as == CHANGE_AS_ROLLOUT && call->consent.now)
         return "now=true skips a rollout, so it excludes as=rollout";
     return NULL;

@@ -90,7 +90,7 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
     if ((e != ERR_GUARD_APPROVALS && e != ERR_GUARD_ROLLOUT && e != ERR_PERMISSION_DENIED) ||
         !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
         return a;
-    const char *way = c.as ? NULL : find_way(call, &c, e, kv, arena);
+    const char *way = c.as || c.secrets ? NULL : find_way(call, &c, e, kv, arena);
     if (!way)
         return a;
     struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));

@@ -85,7 +85,10 @@ void change_encode_diff_json(struct jsonw *w, const struct change_side *from,
 static const struct {
     enum keys_prefix_id keys;
     const char *kind;
-} kinds[] = { { KEYS_FLAGSET, "flagset" }, { KEYS_SCHEMA, "schema" }, { KEYS_ENV, "environment" } };
+} kinds[] = { { KEYS_FLAGSET, "flagset" },
+              { KEYS_SCHEMA, "schema" },
+              { KEYS_ENV, "environment" },
+              { KEYS_SECRET, "secret" } };
 
 void change_encode_key_json_fields(struct jsonw *w, struct span key)
 {

@@ -69,10 +69,14 @@ static enum err take_pair(void *context, struct span name, struct span value)
         r->call->consent.forced = span_is(value, "true");
     else if (span_is(name, "versions"))
         return read_numbers(r, value);
+    else if (span_is(name, "to"))
+        return number_read(value, &r->ask->restores) && r->ask->restores
+                   ? ERR_OK
+                   : http_refuse(r->detail, ERR_BAD_REQUEST, "to must be a version, 1 or more");
     else if (!span_is(name, "version"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; known are: namespace prefix version versions "
-                           "reason action metadata all force recursive after");
+                           "reason action metadata all force recursive after to");
     else if (!number_read(value, &r->ask->version))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "version must be a whole number, 0 or more");
     else
@@ -298,11 +302,16 @@ static enum err check_seal_fields(struct reading *r, const json_t *body)
     return ERR_OK;
 }
 
+static bool has_data(const struct secret_ask *a)
+{
+    return (a->verb == SECRET_PUT && !a->rolls_back) || a->verb == SECRET_PATCH;
+}
+
 static enum err read_body(struct reading *r)
 {
     char why[JSONR_WHY_MAX];
     json_t *body;
-    bool data = r->ask->verb == SECRET_PUT || r->ask->verb == SECRET_PATCH;
+    bool data = has_data(r->ask);
     enum err e = data ? jsonr_read_lossless(r->http->body, &body, why)
                       : jsonr_read(r->http->body, &body, why);
     if (e != ERR_OK)
@@ -337,7 +346,8 @@ static const struct {
 } actions[] = {
     { "undelete", true, SECRET_UNDELETE },   { "destroy", true, SECRET_DESTROY },
     { "configure", true, SECRET_CONFIGURE }, { "patch", true, SECRET_PATCH },
-    { "rotate", false, SECRET_ROTATE },      { "configure", false, SECRET_SETTINGS_PUT }
+    { "rotate", false, SECRET_ROTATE },      { "configure", false, SECRET_SETTINGS_PUT },
+    { "rollback", true, SECRET_PUT }
 };
 
 static const struct {
@@ -425,16 +435,16 @@ static enum err read_verb(struct reading *r, bool of_one)
         if (i == n)
             return http_refuse(
                 r->detail, ERR_BAD_REQUEST,
-                "action is undelete, destroy, configure or patch of a secret, rotate "
+                "action is undelete, destroy, configure, patch or rollback of a secret, rotate "
                 "or configure of a namespace");
         a->verb = actions[i].verb;
+        a->rolls_back = a->verb == SECRET_PUT;
     }
     enum err e = check_write_parameters(r);
     if (e != ERR_OK)
         return e;
     a->check = a->version;
-    bool has_body = a->verb == SECRET_PUT || a->verb == SECRET_PATCH ||
-                    a->verb == SECRET_CONFIGURE || a->verb == SECRET_SETTINGS_PUT;
+    bool has_body = has_data(a) || a->verb == SECRET_CONFIGURE || a->verb == SECRET_SETTINGS_PUT;
     return has_body || (span_is(method, "POST") && r->http->body.len) ? read_body(r) : ERR_OK;
 }
 
@@ -521,6 +531,8 @@ static enum err read_secret(struct reading *r, bool of_one)
                         "a namespace has 1 to 64 bytes, no slash, no control characters");
     if (e == ERR_OK && a->verb != SECRET_LIST && (a->recursive || a->after.len))
         e = http_refuse(r->detail, ERR_BAD_REQUEST, "recursive and after are only for lists");
+    if (e == ERR_OK && a->restores && !a->rolls_back)
+        e = http_refuse(r->detail, ERR_BAD_REQUEST, "to is only for action=rollback");
     if (e != ERR_OK)
         return e;
     if (a->verb == SECRET_LIST) {
@@ -712,6 +724,7 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
     case SECRET_PATCH:
         name_of(w, a->ask);
         write_version(w, a->version, a->now_ms);
+        jsonw_put_number_if_set(w, "restores", a->restored);
         if (a->ask->verb == SECRET_GET)
             jsonw_put_raw(w, "data", a->data);
         break;

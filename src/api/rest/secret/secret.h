@@ -20,6 +20,10 @@ bool rest_check_secret_loss(const struct rest_call *call, const struct kv *kv,
                             const struct secret_loss *loss, struct arena *arena,
                             struct http_answer *out);
 
+/* These write the fields of a secret in a list of changes, and the field "secrets_left". */
+void rest_write_secret_change(struct jsonw *w, const struct change *x);
+void rest_write_secrets_left(struct jsonw *w, const struct change_set *c);
+
 /*
  * Builds the response to a successful secret operation. The temporary buffer is wiped, but the
  * response body may still hold plaintext.

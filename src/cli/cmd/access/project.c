@@ -4,6 +4,7 @@
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/access/auth_rpc.h"
+#include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/request.h"
@@ -355,6 +356,23 @@ static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION"
                                              .text =
                                                  "how long the old key stays valid (default: 0)" };
 
+static const struct cli_option opt_one_environment = {
+    "environment", OPTION_TEXT, "NAME", .text = "restore only this environment, and no schemas"
+};
+static const struct cli_option opt_secrets = {
+    "secrets", OPTION_FLAG,
+    .text = "also restore the secrets, although an old one may have leaked; not with --draft or "
+            "--rollout"
+};
+static const struct cli_option opt_from = {
+    "from", OPTION_TEXT, "BACKUP",
+    .text =
+        "read the values from this backup, a file or an s3:// URL; without TIME, its newest ones"
+};
+static const struct cli_option opt_config_file = {
+    "config-file", OPTION_TEXT, "FILE", .text = "a server's settings, whose seal opens the backup"
+};
+
 #define SETTINGS "environments, review, approvals, services, service_environment, strict"
 #define SETTING_OPTIONS                                                                            \
     &opt_environments, &opt_review, &opt_approvals, &opt_services, &opt_service_environment,       \
@@ -378,6 +396,14 @@ static const struct cli_verb project_verbs[] = {
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/projects/$1", .says = "OK",
       .text = "delete a project with its roles and its review rule; its data stays",
       .would = "delete project $1 with its roles and its review rule, and keep its data" },
+    { "rollback [PROJECT] [TIME]", VERB_WRITES, cli_run_project_rollback, .names = { NAMES_FULL },
+      .text = "restore the configs, flags, segments and schemas of a time or a revision, as one "
+              "change; 1h means one hour ago. A flag that is off stays off",
+      .options = { &opt_one_environment, &opt_secrets, &opt_from, &opt_backup_key,
+                   &opt_backup_shares, &opt_config_file, &opt_backup_unencrypted, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout,
+                   &opt_wait },
+      .risk = "The project gets these values.", .confirms = true },
     { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
       .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",
       .names = { NAMES_PROJECT, .arg = 2 }, .prepare = check_role, .says = "OK",

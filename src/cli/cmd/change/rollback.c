@@ -10,9 +10,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
-/* Returns the request's field for a revision, a version such as v3 or "previous", a duration such
- * as 1h, or a time, which the server parses. Returns NULL for a key, such as v2/url or 404-page. */
-static const char *target_field(const char *word, struct arena *arena)
+const char *rollback_target_field(const char *word, struct arena *arena)
 {
     size_t digits = strspn(word, "0123456789");
     int64_t number;
@@ -29,7 +27,7 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
     struct jsonw w;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    const char *word = o->args[0], *field = target_field(word, arena);
+    const char *word = o->args[0], *field = rollback_target_field(word, arena);
     int64_t number;
     if (!field)
         return false;
@@ -189,7 +187,7 @@ void rollback_add_default_target(struct options *o, struct arena *arena)
     int at = o->verb->run == cli_run_flag_rollback_command;
     if ((!at && o->verb->run != run_rollback) || o->n_args != at + 1 ||
         option_flag_if_declared(o, "prefix") || option_flag_if_declared(o, "everything") ||
-        target_field(o->args[at], arena))
+        rollback_target_field(o->args[at], arena))
         return;
     o->args[o->n_args++] = o->args[at];
     o->args[at] = "previous";

@@ -37,7 +37,8 @@ struct setup {
 
 extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, opt_bind, opt_port,
     opt_peer_port, opt_metrics_port, opt_set, opt_setup_json, opt_ca_cert, opt_ca_key,
-    opt_token_uses, opt_token_ttl, opt_backup_url, opt_backup_unencrypted;
+    opt_token_uses, opt_token_ttl, opt_backup_url, opt_backup_unencrypted, opt_backup_key,
+    opt_backup_shares;
 #define SETUP_OPTIONS                                                                              \
     &opt_advertise, &opt_member_dir, &opt_member_name, &opt_bind, &opt_port, &opt_peer_port,       \
         &opt_metrics_port, &opt_backup_url, &opt_backup_unencrypted, &opt_set, &opt_setup_json

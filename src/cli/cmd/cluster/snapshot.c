@@ -344,10 +344,9 @@ static const struct cli_option opt_initial_advertise_peer_urls = {
 static const struct cli_option opt_copy = {
     "copy", OPTION_FLAG, .text = "make a test copy, which contacts no other system"
 };
-static const struct cli_option opt_seal_key = { "seal-key", OPTION_TEXT, "FILE",
-                                                .text =
-                                                    "the seal key; the same as --seal-key-file" };
-static const struct cli_option opt_share_file = {
+const struct cli_option opt_backup_key = { "seal-key", OPTION_TEXT, "FILE",
+                                           .text = "the seal key; the same as --seal-key-file" };
+const struct cli_option opt_backup_shares = {
     "share-file", OPTION_TEXT, "FILE",
     .text = "the shares of the seal key, one on each line; - is standard input"
 };
@@ -362,20 +361,20 @@ static const struct cli_verb snapshot_verbs[] = {
               "one, and wait for the result",
       .would = "upload a backup", .patient = true },
     { "status FILE", VERB_READS, run_offline, .text = "describe a backup, and verify its checksums",
-      .options = { &opt_seal_key, &opt_share_file, &opt_backup_unencrypted } },
+      .options = { &opt_backup_key, &opt_backup_shares, &opt_backup_unencrypted } },
     { "list URL", VERB_READS, run_offline,
       .text = "list the scheduled backups under s3://BUCKET/PREFIX, oldest first" },
     { "verify FILE", VERB_READS, run_offline,
       .text = "test-restore a backup and decrypt its secrets; accepts the server's "
               "--seal-key-file, its other seal options and --config-file. Exits with 1 if the "
               "backup is damaged, 4 if the seal key is missing, 5 if the key is wrong",
-      .options = { &opt_seal_key, &opt_share_file, &opt_backup_unencrypted } },
+      .options = { &opt_backup_key, &opt_backup_shares, &opt_backup_unencrypted } },
     { "restore FILE", VERB_WRITES, run_offline,
       .text = "create a member's data directory for a new cluster. Run the command once for each "
               "member. Accepts the server's --data-dir, --name, --initial-cluster, "
               "--initial-cluster-token",
       .options = { &opt_bump_revision, &opt_mark_compacted, &opt_skip_hash_check,
-                   &opt_initial_advertise_peer_urls, &opt_copy, &opt_seal_key, &opt_share_file,
+                   &opt_initial_advertise_peer_urls, &opt_copy, &opt_backup_key, &opt_backup_shares,
                    &opt_backup_unencrypted, &opt_dry_run } },
     { 0 },
 };

@@ -37,6 +37,16 @@ static bool gives_object(const struct options *o)
     return !strcmp(word, "-") || (!strncmp(word, "{\"", 2) && word[strcspn(word, ":=")] != '=');
 }
 
+/* True for what `secret get --json` prints, which has the fields below "data". */
+static bool is_response(const json_t *object)
+{
+    return json_is_object(json_object_get(object, "data")) &&
+           json_is_string(json_object_get(object, "namespace")) &&
+           json_is_string(json_object_get(object, "path")) &&
+           json_is_integer(json_object_get(object, "version")) &&
+           json_is_integer(json_object_get(object, "key_version"));
+}
+
 static int object_of_input(const struct options *o, json_t **out)
 {
     char why[JSONR_WHY_MAX];
@@ -50,6 +60,11 @@ static int object_of_input(const struct options *o, json_t **out)
     else if (status == EXIT_DONE && !json_is_object(*out))
         status = cli_error(EXIT_USAGE, "secret: the input holds no JSON object; send one "
                                        "such as {\"password\": \"...\"}");
+    if (status == EXIT_DONE && is_response(*out)) {
+        json_t *response = *out;
+        *out = json_incref(json_object_get(response, "data"));
+        json_decref(response);
+    }
     explicit_bzero(b.data, b.len);
     buf_close(&b);
     return status;
@@ -336,6 +351,19 @@ static int prepare_write(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+static int prepare_rollback(const struct options *o, struct cli_request *r)
+{
+    const char *word = o->n_args > 2 ? o->args[2] : "previous";
+    int64_t version = 0;
+    if (strcmp(word, "previous") != 0 &&
+        (!options_number(word + (word[0] == 'v'), &version) || version < 1))
+        return cli_error(EXIT_USAGE,
+                         "secret rollback: the version comes after the path, as in confman secret "
+                         "rollback PATH 3; confman secret versions PATH lists them");
+    path_number(&r->path, "to", version);
+    return EXIT_DONE;
+}
+
 static int prepare_configure(const struct options *o, struct cli_request *r)
 {
     bool named = o->n_args > 1 && !strchr(o->args[1], '=');
@@ -479,6 +507,12 @@ static void print_written(const json_t *answer)
     print_template("version {version}\n", answer);
 }
 
+static void print_rolled_back(const json_t *answer)
+{
+    cli_print_warning(answer);
+    print_template("version {version} has the fields of version {restores}\n", answer);
+}
+
 static const struct cli_verb secret_verbs[] = {
     { "get PATH", VERB_READS, run_get, .names = { NAMES_SECRET, .arg = 1 }, .method = "GET",
       .path = "/v1/secrets/$1*?namespace&version&reason", .print = print_data,
@@ -496,6 +530,12 @@ static const struct cli_verb secret_verbs[] = {
       .prepare = put_body, .print = print_written, .would = "write a new version of secret $1",
       .text = "write a new version that changes only the given fields",
       .options = { &opt_folder, &opt_namespace, &opt_file, &opt_put_version, &opt_put_force } },
+    { "rollback PATH [VERSION]", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 }, .method = "POST",
+      .path = "/v1/secrets/$1*?action=rollback&namespace&reason&force", .prepare = prepare_rollback,
+      .print = print_rolled_back,
+      .text = "write a new version with the fields of VERSION (default: the previous one)",
+      .options = { &opt_folder, &opt_namespace, &opt_reason, &opt_put_force },
+      .would = "write a new version of secret $1 with the fields of an earlier one" },
     { "list [PATH]", VERB_READS, run_list, .names = { NAMES_SECRET, .arg = 1, .or_all = true },
       .text = "list the secrets and folders in a folder",
       .options = { &opt_folder, &opt_namespace, &opt_recursive, &opt_search } },

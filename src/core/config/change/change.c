@@ -6,6 +6,7 @@
 #include "core/config/change/flag_write.h"
 #include "core/config/change/kill_switch.h"
 #include "core/config/change/planner.h"
+#include "core/config/restore/secret_change.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 
@@ -374,6 +375,11 @@ static void check_digest(struct change_set *c, struct arena *arena)
         if (is_unchanged(x)) /* Whether it is written depends on the way and on ?now. */
             continue;
         add_to_digest(c, x->deletes, x->key);
+        if (change_is_of_secret(x)) {
+            add_to_digest(c, (uint64_t)secret_record_version(x->value), SPAN_NONE);
+            add_to_digest(c, (uint64_t)x->restores, SPAN_NONE);
+            continue;
+        }
         add_to_digest(c, x->type, x->value);
         if (x->before)
             add_to_digest(c, x->before->type, kv_value(x->before));
@@ -528,7 +534,7 @@ struct change_counts change_set_count(const struct change_set *c, size_t n)
     struct change_counts counts = c->earlier;
     counts.changed += n;
     for (const struct change *x = c->items; x < c->items + n; x++) {
-        counts.removed += x->deletes;
+        counts.removed += change_removes(x);
         counts.added += !x->deletes && !x->there;
     }
     return counts;

@@ -516,6 +516,8 @@ void call_dispatch_rest(struct call *call)
         call->staleness_ms = call->rest->staleness_ms;
     }
     call->handler.ops = &call_http_ops;
+    if (call->rest->change && call->rest->change->secrets)
+        conn_mark_sensitive(call->conn);
     if (call->rest->secret) {
         conn_mark_sensitive(call->conn);
         slow_log_record_request_key(call, &call->rest->request);
