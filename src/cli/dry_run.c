@@ -66,7 +66,7 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
 {
     /* Routes that respond to ?dry_run with the changes. */
     static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
-                                                "/v1/txn", NULL };
+                                                "/v1/txn",     "/v1/apply",    NULL };
     /* Routes that honor the ?dry_run that a verb has added. */
     static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
                                            "/v1/environments/", "/v1/regions/", "/v1/projects/",
@@ -75,8 +75,6 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
     if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))
         return DRY_RUN_SEND;
-    if (strcmp(method, "POST") == 0 && span_starts(span_text(path), SPAN("/v1/directories/")))
-        return DRY_RUN_SEND; /* It only reads. */
     bool requested = has_dry_run_parameter(path);
     if (starts_with_one_of(path, with_changes))
         return requested ? DRY_RUN_SEND : DRY_RUN_QUERY;

@@ -6,26 +6,19 @@ import pathlib
 import pty
 import re
 import select
-import signal
-import socket
 import subprocess
 import threading
 import unittest
-import urllib.parse
-from unittest import mock
 
 import yaml
 
-from lib.command import CommandTest
+from lib.directories import (DRIFT, EXPORTED, FLAG, PARTLY_APPLIED, POLICY, DirectoryTest, Tripwire,
+                             numbered)
 from lib.issuer import Issuer
 from lib.node import ROOT, Node, confman_bin, wait_until
 from lib.seal import sealed_node
 from lib.web import curl
 
-DRIFT, PARTLY_APPLIED = 4, 5
-EXPORTED = ".confman-exported"
-FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
-POLICY = 'path "secret/data/app/*" {\n  capabilities = ["read"]\n}\n'
 TEXTS = ["", " ", "true", "yes", "No", "null", "~", "0755", "1e3", "1_000", "12:30", "2026-01-01",
          "a: b", "a #b", "- a", "*a", "&a", "!a", "<<", "=", "'\"\\", "a\nb", "a\nb\n", "a\n\n",
          "\na", " a\nb", "a \nb", "a\r\nb", "a\n\tb", "a\n  b\n\n# c\n---\n", "\0\x1b\x7f\x85",
@@ -38,127 +31,6 @@ BODIES = ['{"value":%s}' % value for value in (
     '"/wA=","type":"bytes"')] + [json.dumps({"value": text}) for text in TEXTS]
 KEYS = ["Case", "case", "a/../b", "a//b/", "/", "..", "con", "a b?c#d%2F", "x" * 256, "123", "<<",
         "true", "\u00e9\u2028", "a: b"]
-
-
-def quote(name):
-    return urllib.parse.quote(name, safe="")
-
-
-def files(folder):
-    return {str(path.relative_to(folder)): path.read_bytes()
-            for path in sorted(folder.rglob("*")) if path.is_file()}
-
-
-def numbered(n, value=1):
-    return {"app/k%03d" % i: value for i in range(n)}
-
-
-class Tripwire:
-    """Relays connections to a server. `apply` sends each change in a check for conflicts, in a
-    dry run, and for real. At `marker` number `count`, this calls `action` before it relays it."""
-
-    def __init__(self, port, marker, action, loses_response=False, count=3):
-        self.port, self.marker, self.action, self.count = port, marker, action, count
-        self.loses_response = loses_response
-        self.listener = socket.create_server(("127.0.0.1", 0))
-        self.endpoint = "127.0.0.1:%d" % self.listener.getsockname()[1]
-        self.stop, self.stopped = socket.socketpair()
-        self.thread = threading.Thread(target=self.relay)
-
-    def __enter__(self):
-        self.thread.start()
-        return self
-
-    def __exit__(self, *unused):
-        self.stop.close()
-        self.thread.join()
-        self.stopped.close()
-        self.listener.close()
-
-    def relay(self):
-        peers, clients, sent, tripped, doomed = {}, set(), b"", False, None
-        while (ready := select.select([self.stopped, self.listener, *peers], [], [])[0][0]) \
-                is not self.stopped:
-            if ready is self.listener:
-                client = self.listener.accept()[0]
-                server = socket.create_connection(("127.0.0.1", self.port))
-                for end in (client, server):
-                    end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                peers.update({client: server, server: client})
-                clients.add(client)
-                continue
-            try:
-                data = ready.recv(1 << 20)
-                sent += data if ready in clients else b""
-                if not tripped and sent.count(self.marker) >= self.count:
-                    tripped, doomed = True, self.loses_response and peers[ready]
-                    self.action()
-                if ready is doomed and b'{"' in data:
-                    data = b""
-                peers[ready].sendall(data)
-            except ConnectionError:
-                data = b""
-            if not data:
-                for end in (ready, peers[ready]):
-                    del peers[end]
-                    end.close()
-        for end in peers:
-            end.close()
-
-
-class DirectoryTest(CommandTest):
-    environments: tuple[str, ...] = ("prod",)
-
-    def setUp(self):
-        super().setUp()
-        # After a timeout, an apply undoes its steps. The default of 5 s is too short for a slow
-        # machine, where it must also cover the requests that a Tripwire makes.
-        self.enterContext(mock.patch.dict(os.environ, CONFMAN_TIMEOUT="30s"))
-        for name in ("GITHUB_SHA", "CI_COMMIT_SHA", "NO_COLOR"):
-            os.environ.pop(name, None)
-        self.root = pathlib.Path(self.node.folder)
-        self.dir = self.root / "tree"
-        self.dir.mkdir()
-        self.node.add_environments(*self.environments)
-
-    def write(self, name="confman.yaml", text=None, **fields):
-        if "configs" in fields or "flags" in fields:
-            fields.setdefault("environment", "prod")
-        (self.dir / name).parent.mkdir(exist_ok=True)
-        (self.dir / name).write_text(yaml.safe_dump(fields) if text is None else text)
-
-    def set(self, key, value, environment="prod"):
-        self.node.rest.put("config/%s?environment=%s" % (quote(key), environment), {"value": value})
-
-    def put_raw(self, key, value):
-        """Unlike other writes, this also works in an environment that does not exist."""
-        self.cli("put", "confman/" + key, value)
-
-    def leave_undeclared(self, parent, child):
-        """Gives `child` a parent that has no record."""
-        self.node.add_environments(parent)
-        self.node.rest.put("environments/" + child, {"parent": parent})
-        self.node.rest.delete("environments/%s?force=true" % parent)
-
-    def configs(self, environment="prod"):
-        answer = self.http("GET", "/v1/config?own=true&limit=1000&environment=" + environment)
-        return {item["key"]: item["value"] for item in answer.json["items"]}
-
-    def plan(self, *words, status=DRIFT):
-        return json.loads(self.attempt("plan", "tree", "--json", *words, status=status).stdout)
-
-    def refused(self, *words, status=1):
-        """Returns the errors of a command that must leave the cluster as it is."""
-        before = self.state()
-        done = self.attempt(*words, status=status)
-        self.assertEqual(self.state(), before)
-        return done.stderr
-
-    def export(self, name, *words, node=None):
-        self.cli("export", "--dir", str(self.root / name), *words, node=node)
-        found = files(self.root / name)
-        found[".confman-exported"] = found[".confman-exported"].partition(b"\n")[2]  # the time
-        return found
 
 
 class RoundTrip(DirectoryTest):
@@ -228,11 +100,11 @@ class RoundTrip(DirectoryTest):
             self.cli("apply", str(self.dir), node=other)
             self.assertEqual(list(self.export("empty", node=other)), [EXPORTED, "confman.yaml"])
 
-    def test_lists_of_several_pages_and_references_across_steps(self):
+    def test_lists_of_several_pages_and_many_references(self):
         configs = {"k%04d" % i: "${k%04d}" % (i + 300) if i < 900 else i for i in range(1200)}
         self.write(owns={"configs": ["*"], "flags": ["*"]}, configs=configs,
                    flags={"f%d" % i: {"enabled": True} for i in range(250)})
-        self.assertIn("not atomically", self.cli("apply", "tree"))
+        self.assertIn("are applied atomically", self.cli("apply", "tree"))
         self.assertEqual(self.plan(status=0)["changes"], [])
         self.write(owns={"configs": ["*"], "flags": ["*"]})
         self.assertEqual(self.plan()["removed"], 1450)
@@ -362,15 +234,6 @@ class Plans(DirectoryTest):
             self.cli("apply", "tree", "--consistency", level)
             self.plan("--consistency", level, status=0)
 
-    def test_a_failed_first_read_is_not_blamed_on_a_home_region(self):
-        self.write(configs={"k": 1})
-        self.cli("apply", "tree")
-        with Tripwire(self.node.port, b"consistency", lambda: None, True, count=1) as wire:
-            done = subprocess.run([confman_bin(), "plan", self.dir, "--endpoint", wire.endpoint],
-                                  capture_output=True, text=True, timeout=60)
-        self.assertEqual(done.returncode, 3, done.stderr)
-        self.assertIn("the check for the latest writes got no response", done.stderr)
-
     def test_drift_with_what_it_reaches(self):
         self.write(environments={"base": {}, "prod": {"parent": "base"}}, environment="base",
                    configs={"db": {"host": "a", "port": 1}}, guards={"db": {"max_value_bytes": 99}})
@@ -466,7 +329,7 @@ class Plans(DirectoryTest):
                 "apply", str(self.dir), "--plan", str(self.root / "plan.json"), node=other,
                 status=1).stderr)
 
-    def test_limits_hold_for_all_steps_together(self):
+    def test_limits_hold_for_all_changes_together(self):
         def quotas(lengths):
             return {"a" * n: {"max_keys": 5} for n in lengths}
 
@@ -482,20 +345,6 @@ class Plans(DirectoryTest):
         self.assertIn("nested more than 16 deep", self.refused("apply", "tree", status=2))
         self.write(owns={"prefix_quotas": ["a"]}, prefix_quotas=quotas((16, 17)))
         self.cli("apply", "tree", "--prune")
-
-    def test_an_undo_needs_permissions_of_its_own(self):
-        for line in ("role grant r app/ -e prod --verbs put", "user add ann:p", "user add root:p",
-                     "user grant-role ann r", "user grant-role root root",
-                     "quota set prefix confman/config/prod/ --max-keys 150", "auth enable"):
-            self.cli(*line.split())
-        self.write(owns={"configs": ["prod/app/*"]}, configs=numbered(200))
-        self.assertIn("you may not delete config prod/app/k000",
-                      self.plan("--user", "ann:p")["warnings"][-1])
-        errors = self.attempt("apply", "tree", "--user", "ann:p", status=PARTLY_APPLIED).stderr
-        self.assertEqual(errors.count("permission denied"), 1, errors)
-        self.cli(*"quota delete prefix confman/config/prod/ --user root:p".split())
-        self.write(configs=numbered(300))
-        self.assertEqual(self.plan("--user", "root:p")["warnings"], [])
 
     def test_a_mistyped_environment_gets_one_warning(self):
         self.write(environment="prods", configs=numbered(2))
@@ -550,17 +399,13 @@ class Plans(DirectoryTest):
         self.set("other", "${host}", "eu")
         define({"eu": {"parent": "prod"}}, **own)
         self.assertIn("eu inherits from it", self.refused("apply", "tree"))
-        self.assertIn("would not resolve", self.plan("--force")["warnings"][-1])
         for prod in ({"prod": {"parent": None}}, {"prod": {"parent": "new"}}):
             define({"eu": {"parent": "prod"}, **prod}, **own)
             errors = self.refused("apply", "tree")
             self.assertEqual(set(re.findall(r"(\w+): .* would no longer inherit", errors)),
                              {"own", "other"})
         self.assertIn("would no longer inherit", str(self.plan(status=1)["errors"]))
-        warnings = "\n".join(self.plan("--force")["warnings"])
-        self.assertIn("config own would not resolve in environment prod", warnings)
-        self.assertIn("config other would not resolve in environment eu", warnings)
-        self.assertNotIn("lost", warnings)
+        self.plan("--force")
         self.set("host", "b", "new")
         self.assertEqual(self.plan()["warnings"], [])
         self.cli("apply", "tree")
@@ -578,14 +423,12 @@ class Plans(DirectoryTest):
                                             "prod": {"parent": "eu"}})
         self.cli("apply", "tree")
         self.write(owns=owns, environments={"base": {}, "prod": {"parent": "eu"}})
-        self.assertIn("parent eu is owned but not declared",
-                      self.refused("validate", "tree", status=0))
-        self.assertIn("prod inherits from it", self.plan(status=1)["errors"][0])
-        # The child is outside the directory, and the deletion is not in the first step.
+        self.assertIn("prod inherits from it", str(self.plan(status=1)["errors"]))
+        # The child is outside the directory, and the change is large.
         self.write(owns={"environments": ["eu"]}, configs=numbered(121))
         self.assertIn("prod inherits from it", self.refused("apply", "tree", "--prune"))
         self.write(owns={"environments": ["eu"]})
-        self.assertIn("prod inherits from it", self.cli("apply", "tree", "--prune", "--force"))
+        self.assertIn("- environment eu", self.cli("apply", "tree", "--prune", "--force"))
 
     def test_an_export_with_an_undeclared_parent_is_valid(self):
         self.leave_undeclared("base", "prod")
@@ -602,22 +445,6 @@ class Plans(DirectoryTest):
             self.cli("apply", "tree")
             self.cli("rollback", str(revision), "--everything")
             self.assertEqual(self.export("after%d" % others), before)
-
-    def test_an_undo_deletes_a_parent_only_if_its_children_are_older(self):
-        def interfere():
-            self.node.rest.put("environments/new-child", {"parent": "new"})
-            self.node.rest.put("guards/late", {"approvals": 1})
-
-        self.node.add_environments("top")
-        self.leave_undeclared("old", "old-child")
-        self.write(environments={"new": {"parent": "top"}, "old": {"parent": "top"}},
-                   guards={"late": {"approvals": 3}})
-        with Tripwire(self.node.port, b'"approvals":3', interfere, count=2) as wire:
-            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
-                                  status=PARTLY_APPLIED).stderr
-        self.assertIn("not undone: environment new", errors)
-        self.assertIn("guard late was changed by someone else", errors)
-        self.assertIn("1 of 2 changes were undone", errors)
 
     def test_transactions_judge_environments_by_their_result(self):
         def send(*changes, path="/v1/txn"):
@@ -700,23 +527,6 @@ class Reports(DirectoryTest):
             self.assertIn(reason, " ".join(self.plan(status=status)["errors"]))
             self.assertIn(reason, self.attempt("plan", "tree", "--markdown", status=status).stdout)
 
-    def test_old_values_that_an_undo_cannot_restore(self):
-        self.set("app/k000", 1)
-        self.set("app/k001", "valid")
-        self.node.rest.put("schemas/app/", {"type": "string"})
-        self.write(configs=numbered(2, "x"))
-        self.assertEqual(self.plan("--force")["warnings"], [])
-        self.write(configs=numbered(121, "x"))
-        self.assertRegex(self.attempt("plan", "tree", "--force", status=DRIFT).stdout,
-                         r"an undo cannot restore .*\(configs: 1\).* prod/app/k000")
-
-    def test_a_lost_response_with_nothing_to_undo(self):
-        self.write(configs={"app/only": 1})
-        with Tripwire(self.node.port, b'"app/only"', lambda: self.set("app/only", 2),
-                      loses_response=True) as wire:
-            done = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=PARTLY_APPLIED)
-        self.assertNotIn("undone", done.stderr)
-
     def test_a_lost_response_of_a_single_write(self):
         self.node.rest.put("flags/lost?environment=prod", FLAG)
         self.write(flags={"lost": dict(FLAG, defaultVariant="on")})
@@ -728,61 +538,26 @@ class Reports(DirectoryTest):
                 (b"lost", ("import", "a.yaml"), "may have been applied"),
                 (b"lost", ("apply", "b.json"), "may have been applied")):
             with Tripwire(self.node.port, marker, lambda: None, loses_response=True,
-                          count=3 + ("--draft" in words) if "tree" in words else 1) as wire:
+                          count=2 if "tree" in words else 1) as wire:
                 done = self.attempt(*words, "--endpoint", wire.endpoint,
                                     status=PARTLY_APPLIED if "tree" in words else 3)
             self.assertIn(text, done.stderr)
 
-    def test_old_values_that_exceed_a_guard_or_quota(self):
-        self.write(configs=numbered(130, "a long value"))
-        self.cli("apply", "tree")
-        self.node.rest.put("guards/app/", {"max_value_bytes": 5})
-        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": 100})
-        self.write(configs=numbered(130, "x"), guards={"late": {"approvals": 3}})
-        self.assertRegex("\n".join(self.plan()["warnings"]),
-                         "exceed max_bytes of prefix quota .*\n.*max_value_bytes of guard app/")
-        with Tripwire(self.node.port, b'"approvals":3', count=2,
-                      action=lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
-            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint,
-                                  status=PARTLY_APPLIED).stderr
-        self.assertLess(len(errors.splitlines()), 40, errors)
-
-    def test_steps_that_exceed_a_quota(self):
+    def test_a_quota_counts_the_result(self):
         self.set("app/old", 1)
-        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 121})
-        self.write(owns={"configs": ["prod/*"]}, configs=numbered(240))
-        self.assertRegex(self.plan(status=1)["errors"][0], "need 241 keys.* allows 121; raise")
-        self.assertIn("need 241 keys", self.refused("apply", "tree"))
-        self.write(owns={"configs": ["prod/*"]}, configs=numbered(150, "x"), flags={"f": FLAG})
-        needed = 150 * len("confman/config/prod/app/k000x") + len("confman/config/prod/app/old1")
-        self.node.add_environments("base")
-        self.write("base.yaml", environment="base", configs=numbered(89))
-        self.node.rest.put("quotas/prefix/confman/config/prod/",
-                           {"max_keys": 0, "max_bytes": needed - 1})
-        self.assertRegex(self.refused("apply", "tree", "--prune"),
-                         "need %d bytes.*deletions come" % needed)
-        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_bytes": needed})
-        self.assertIn("quotas need room", self.cli("apply", "tree", "--prune"))
-
-    def test_quotas_that_the_caller_cannot_read(self):
-        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 121})
-        for line in ("user add root:p", "user grant-role root root", "user add ann:p",
-                     "role grant r app/ -e prod --verbs write", "user grant-role ann r",
-                     "auth enable"):
-            self.cli(*line.split())
-        self.write(owns={"configs": ["prod/app/*"]}, configs=numbered(240))
-        done = self.attempt("apply", "tree", "--user", "ann:p", status=1)
-        self.assertIn("may not fit together", done.stdout)
-        self.assertIn("starts with config prod/app/k120", done.stderr)
+        self.node.rest.put("quotas/prefix/confman/config/prod/", {"max_keys": 150})
+        self.write(owns={"configs": ["prod/*"]}, configs=numbered(150))
+        self.assertIn("quota", self.plan(status=1)["errors"][0])
+        self.assertIn("quota", self.refused("apply", "tree"))
+        self.cli("apply", "tree", "--prune")
+        self.assertEqual(self.configs(), numbered(150))
 
     def test_a_star_in_a_prefix(self):
-        self.write(guards={"w/*": {"approvals": 1}, "w/": {"approvals": 1}},
-                   roles={"r": {"grants": [dict(environment="prod", prefix="w/*",
+        self.write(guards={"w/*": {"approvals": 1}, "w/": {"approvals": 1}})
+        self.assertIn('guard "w/*": * is not a wildcard', self.plan(status=2)["errors"][0])
+        self.write(roles={"r": {"grants": [dict(environment="prod", prefix="w/*",
                                                 verbs=["read"])]}})
-        plan = self.plan(status=1)
-        self.assertEqual([w.split(":")[0] for w in plan["warnings"] if "wildcard" in w],
-                         ['guard "w/*"', "role r"])
-        self.assertEqual(plan["errors"][0], 'guard "w/*" is refused:')
+        self.assertIn("role r: * is not a wildcard", self.attempt("validate", "tree", status=0).stderr)
 
     def test_stored_values_that_a_new_schema_breaks(self):
         for key in ("q/changed", "q/deleted", "q/kept"):
@@ -791,7 +566,7 @@ class Reports(DirectoryTest):
         fields = dict(configs={"q/changed": 1}, schemas={"q/": {"type": "integer"}})
         self.write(owns={"configs": ["prod/q/deleted"]}, **fields)
         self.assertEqual(self.plan("--prune", "--force")["warnings"], [
-            "stored values violate the new schema q/ (configs: 1), such as that of config "
+            "stored values violate the new schema q/, such as that of config "
             "prod/q/kept"])
         self.write(owns={"configs": ["prod/*"]}, **fields)
         self.assertEqual(self.plan("--prune", "--force")["warnings"], [])
@@ -818,20 +593,21 @@ class FlagReferences(DirectoryTest):
     def test_a_missing_shared_rule(self):
         self.write(owns=self.OWNS, shared_rules=rules("staff"), flags={"f": ruled("staff")})
         self.cli("apply", "tree")
-        for rule, flag in (("staff", ruled("staf")), ("team", ruled("staff")),
-                           ("team", ruled("staff", defaultVariant="on"))):
+        for rule, flag, status, reason in (
+                ("staff", ruled("staf"), 2, r"line \d+.*/targeting"),
+                ("team", ruled("staff"), 1, "flag prod:f refers to it"),
+                ("team", ruled("staff", defaultVariant="on"), 2, "needs the segment")):
             fields = dict(owns=self.OWNS, shared_rules=rules(rule), flags={"f": flag})
             self.write(**fields)
             for command in ("plan", "apply"):
-                self.assertRegex(self.refused(command, "tree", status=2),
-                                 r"line \d+.*/targeting/if/0/\$ref: there is no shared rule")
+                self.assertRegex(self.refused(command, "tree", status=status), reason)
             # A parent that the files do not mention could have the rule.
             self.assertIn("warning", self.attempt("validate", "tree", status=0).stderr)
             self.write(environments={"prod": {}}, **fields)
             self.attempt("validate", "tree", status=2)
 
     def test_prerequisites(self):
-        for flags, reason in (({"f": needs("g")}, 'no flag "g"'),
+        for flags, reason in (({"f": needs("g")}, 'needs the flag "g"'),
                               ({"f": needs("g", "yes"), "g": {"enabled": True}}, 'variant "yes"'),
                               ({"f": needs("g"), "g": needs("f")}, "cycle")):
             self.write(flags=flags)
@@ -840,7 +616,7 @@ class FlagReferences(DirectoryTest):
         self.write(flags={"f": needs("g")})
         self.cli("apply", "tree")
         self.write(flags={"g": {"variants": {"a": 1}, "defaultVariant": "a"}})
-        self.assertIn("outside the directory: flag prod/f", self.refused("apply", "tree", status=2))
+        self.assertIn("flag prod/f: /prerequisites/0", self.refused("apply", "tree", status=2))
 
     def test_inheritance(self):
         self.write(environments={"base": {}, "prod": {"parent": "base"}}, environment="base",
@@ -848,13 +624,13 @@ class FlagReferences(DirectoryTest):
         self.cli("apply", "tree")
         self.write(flags={"f": ruled("staff")}, shared_rules=rules("local"))
         self.write("base.yaml", environment="base", flags={"g": ruled("local")})
-        self.assertIn("environment base lacks", self.refused("apply", "tree"))
+        self.assertIn("environment base lacks", self.refused("apply", "tree", status=2))
         (self.dir / "base.yaml").unlink()
         self.cli("apply", "tree")
         self.write(environments={"prod": {"parent": None}})
-        self.assertIn("flag prod/f", self.refused("apply", "tree", status=2))
+        self.assertIn("no longer inherit", self.refused("apply", "tree"))
         self.write(environments={"test": {"parent": "bsae"}})
-        self.assertIn("parent bsae", self.plan(status=1)["warnings"][0])
+        self.assertIn("bsae", self.plan(status=1)["errors"][0])
 
     def test_a_flag_that_is_already_broken_does_not_block_an_apply(self):
         definition = json.dumps(ruled("staff"), sort_keys=True)  # in the order of the file below
@@ -872,8 +648,8 @@ def many(n, value, name="f%02d"):
     return {name % i: value for i in range(n)}
 
 
-class Order(DirectoryTest):
-    """With a commit ID, a transaction takes 60 changes."""
+class Together(DirectoryTest):
+    """Changes that are valid only together. With a commit ID, more than 60 are a large change."""
     environments = ()
 
     def setUp(self):
@@ -892,112 +668,49 @@ class Order(DirectoryTest):
             self.write(name + ".yaml", environment=name, **fields)
 
     def apply(self, *args, options=(), **more):
-        """Returns the step of each change."""
         self.define(*args, **more)
-        plan = self.plan(*options)
-        self.assertEqual([text for text in plan["warnings"] if "no order" in text], [])
+        self.assertTrue(self.plan(*options)["atomic"])
+        before = self.node.rest.get("status")["revision"]
         self.cli("apply", "tree", *options)
-        return {change["name"]: change["step"] for change in plan["changes"]}
-
-    def test_an_environment_is_created_before_its_children_and_contents(self):
-        children = {"child%02d" % i: "top" for i in range(61)}
-        steps = self.apply(children, child60=dict(configs=numbered(61), flags={"f": FLAG}))
-        self.assertEqual((steps["top"], steps["child60"], steps["child60/app/k060"]), (1, 2, 3))
+        self.assertEqual(self.node.rest.get("status")["revision"], before + 1)
         self.plan(status=0)
 
-    def test_a_parent_is_deleted_after_its_children(self):
-        self.apply({"base": None, **{"child%d" % i: "base" for i in range(61)}})
-        self.assertEqual(self.apply()["base"], 2)
+    def test_environments_with_their_children_and_contents(self):
+        children = {"child%02d" % i: "top" for i in range(61)}
+        self.apply(children, child60=dict(configs=numbered(61), flags={"f": FLAG}))
+        self.apply()
 
-    def test_steps_that_the_server_finds_too_large_are_split(self):
-        """The server looks each key up in every child, and can watch only 1,024 keys."""
+    def test_configs_that_many_environments_inherit(self):
         children = {"child%d" % i: "base" for i in range(20)}
         self.apply(children, base=dict(configs=numbered(180)))
         self.apply(children, base=dict(configs=numbered(60)), other=dict(configs=many(60, 1)))
-        self.define(children, other=dict(configs=many(60, 1)))
-        self.assertFalse(self.plan()["atomic"])
-        self.assertIn("fewer configs", self.refused("apply", "tree", "--draft"))
-        self.cli("apply", "tree")
+        self.apply(children, other=dict(configs=many(60, 1)))
         self.assertEqual(self.configs("base"), {})
 
-    def test_a_step_is_split_after_earlier_steps_have_made_it_too_large(self):
-        self.apply(base=dict(configs=numbered(60)))
-        self.apply({"child%d" % i: "base" for i in range(60)})
-        self.assertEqual(self.configs("base"), {})
+    def test_a_shared_rule_with_its_flags(self):
+        for name in "ab":
+            self.apply(prod=dict(shared_rules=rules(name), flags=many(61, ruled(name))))
 
-    def test_a_shared_rule_is_removed_after_its_flags(self):
-        self.apply(prod=dict(shared_rules=rules("beta"), flags=many(61, ruled("beta"))))
-        steps = self.apply(prod=dict(shared_rules=rules("staff"), flags={"new": ruled("staff")}))
-        self.assertEqual((steps["prod/f00"], steps["prod"], steps["prod/new"]), (1, 2, 2))
-
-    def test_referring_configs_are_deleted_before_their_environment_is_detached(self):
+    def test_an_environment_that_is_detached_with_its_references(self):
         self.apply({"prod": "base"}, {"z/": {"type": "string"}},
                    base=dict(configs={"z/a": "x"}), prod=dict(configs=many(61, "${z/a}", "z/k%d")))
-        steps = self.apply({"prod": None}, {"z/": {"type": "integer"}}, options=["--force"],
-                           base=dict(configs={"z/a": 1}), prod=dict(configs={"z/b": 2}))
-        self.assertEqual(steps["prod"], max(steps.values()))
+        self.apply({"prod": None}, {"z/": {"type": "integer"}}, options=["--force"],
+                   base=dict(configs={"z/a": 1}), prod=dict(configs={"z/b": 2}))
 
-    def test_a_new_parent_is_filled_before_it_is_used(self):
-        self.apply({"prod": "old"}, old=dict(configs=numbered(61)))
-        steps = self.apply({"prod": "new"}, new=dict(configs=numbered(61)))
-        self.assertEqual((steps["new/app/k060"], steps["prod"], steps["old/app/k000"]), (2, 2, 2))
-
-    def test_changes_that_need_each_other_share_a_transaction(self):
-        def flags(variant):
-            flag = {"variants": {variant: 1, "off": 0}, "defaultVariant": "off"}
-            return dict(shared_rules={"$evaluators": {"pick": {"if": [True, variant, "off"]}}},
-                        flags={"g": dict(flag, targeting={"$ref": "pick"}),
-                               "z": needs("g", variant), **many(58, flag)})
-
-        self.apply(prod=flags("a"))
-        steps = self.apply(prod=flags("b"))
-        self.assertEqual([steps[name] for name in ("prod", "prod/g", "prod/z")], [2, 2, 2])
+    def test_a_variant_with_the_flags_that_need_it(self):
+        for variant in "ab":
+            self.apply(prod=dict(flags={"g": {"variants": {variant: 1}, "defaultVariant": variant},
+                                        **many(60, needs("g", variant))}))
 
     def test_a_value_is_not_checked_against_a_schema_that_is_replaced(self):
         for value in "ab":
             self.apply(schemas={"url": {"const": value}},
-                       prod=dict(configs={"host": value, "url": "${host}"}))
+                       prod=dict(configs={"host": value, "url": "${host}", **numbered(61, value)}))
 
     def test_an_old_parent_loses_a_target_in_the_same_transaction(self):
         for parent in ("old", "new"):
             self.apply({"prod": parent}, prod=dict(configs={"url": "${host}"}),
                        **{parent: dict(configs={"host": parent})})
-
-    def test_an_undo_restores_references_under_the_old_schema(self):
-        self.apply(schemas={"z/": {"const": "a"}},
-                   prod=dict(configs={"z/a": "a", "z/b": "${z/a}", **numbered(59)}))
-        before = self.export("before")
-        self.define(schemas={"z/": {"const": "b"}},
-                    prod=dict(configs={"z/a": "b", **numbered(59, 2)}))
-        # The last step fails, because someone else creates its guard first.
-        self.write("guards.yaml", guards={"late": {"approvals": 3}})
-        with Tripwire(self.node.port, b'"approvals":3', count=2,
-                      action=lambda: self.node.rest.put("guards/late", {"approvals": 1})) as wire:
-            done = subprocess.run([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
-                                  capture_output=True, text=True, timeout=120, check=False)
-        self.assertEqual(done.returncode, 1, done.stderr)
-        self.assertIn("were undone", done.stderr)
-        self.cli("guard", "delete", "late")
-        self.assertEqual(self.export("after"), before)
-
-    def test_a_change_without_a_valid_order_is_refused_beforehand(self):
-        self.apply(prod=dict(shared_rules=rules("a"), flags=many(60, ruled("a"))))
-        self.define(prod=dict(shared_rules=rules("b"), flags=many(60, ruled("b"))))
-        self.assertRegex(self.plan(status=1)["errors"][0], "no order .* flag f.* split the change")
-        self.assertIn("no order", self.refused("apply", "tree"))
-        self.assertIn("no order", self.plan("--force")["warnings"][0])
-        both = {"$evaluators": {"a": True, "b": True}}
-        self.apply(prod=dict(shared_rules=both, flags=many(60, ruled("b"))))
-        self.apply(prod=dict(shared_rules=rules("b"), flags=many(60, ruled("b"))))
-
-    def test_a_variant_that_is_missing_between_steps_is_a_warning(self):
-        def flags(variant):
-            return dict(flags={"g": {"variants": {variant: 1}, "defaultVariant": variant},
-                               **many(60, needs("g", variant))})
-
-        self.apply(prod=flags("a"))
-        self.define(prod=flags("b"))
-        self.assertIn("Warning: no order", self.cli("apply", "tree"))
 
 
 class Guards(DirectoryTest):
@@ -1014,7 +727,7 @@ class Guards(DirectoryTest):
         self.node.rest.put("guards/f", {"rollout": True, "flags": True})
         for fields, advice in (
                 (dict(configs={"app/a": 1}, roles={"r": {}}), "cannot change roles.*split"),
-                (dict(configs=numbered(121), schemas={"a": {}}), "not fit into one draft.* split"),
+                (dict(configs=numbered(121), schemas={"a": {}}), "(with|tree) --draft"),
                 (dict(configs={"f": 1}), "cannot start .*no connected client.*--now"),
                 (dict(flags={"f2": dict(FLAG, defaultVariant="on")}), "cannot create or delete"),
                 (dict(configs={"app/a": 1}), "(with|tree) --draft"),
@@ -1035,7 +748,7 @@ class Guards(DirectoryTest):
         plan = self.plan()
         reaches = [{"environment": "prod",
                     "guards": [{"name": "app/k059", "approvals": 1, "rollout": False}]}]
-        self.assertEqual((plan["reaches"], plan["changes"][1]["reaches"]), (reaches, reaches))
+        self.assertEqual((plan["reaches"], plan["changes"][0]["reaches"]), (reaches, reaches))
         self.assertIn("tree --draft", self.refused("apply", "tree"))
         # These are more errors than the server lists.
         self.write(configs=numbered(60, 200), schemas={"app/": {"maximum": 500}})
@@ -1043,11 +756,11 @@ class Guards(DirectoryTest):
         self.node.rest.put("guards/app/k059", {"approvals": None, "rollout": True})
         self.assertIn("requires a rollout", self.refused("apply", "tree"))
         self.node.rest.put("guards/app/k059", {"rollout": None, "max_value_bytes": 2})
-        self.assertIn("guard app/k059 refuses", self.plan(status=1)["errors"][0])
+        self.assertIn("larger than the guard", self.plan(status=1)["errors"][0])
         self.node.rest.put("guards/app/k059", {"max_value_bytes": 3})
         self.cli("apply", "tree")
 
-    def test_steps_do_not_evade_a_deletion_limit(self):
+    def test_a_large_change_does_not_evade_a_deletion_limit(self):
         self.write(owns={"configs": ["prod/*"]}, configs=numbered(500),
                    guards={"app/": {"max_deleted_percent": 35}})
         self.cli("apply", "tree")
@@ -1095,7 +808,7 @@ class Guards(DirectoryTest):
         self.plan(status=0)
         self.write(flags={"f": FLAG})
         self.assertEqual(self.plan()["rollouts"],
-                         [{"id": rollout, "kind": "flags", "name": "prod/f"}])
+                         [{"id": rollout, "kind": "flags", "name": "prod/f", "unplanned": True}])
         self.assertNotIn("matches", self.attempt("plan", "tree", status=DRIFT).stdout)
         self.assertIn("rollout abort %d" % rollout, self.attempt("apply", "tree", status=1).stderr)
         self.cli("rollout", "abort", str(rollout))
@@ -1112,7 +825,7 @@ class Guards(DirectoryTest):
     def test_a_rollout_that_cannot_start(self):
         self.set("a", 1)
         self.write(configs={"a": 2})
-        self.assertIn("without --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
+        self.assertIn("leave out --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
         self.node.rest.put("guards/a", {"approvals": 1})
         self.assertIn("tree --draft", self.refused("apply", "tree", "--rollout"))
 
@@ -1213,9 +926,8 @@ class LostOutput(DirectoryTest):
         for value, words in enumerate(([], ["--json"], ["--draft"])):
             self.write(configs={"marked": value})
             started.clear()
-            with Tripwire(self.node.port, b'"marked","value"',
-                          lambda: started.wait() and process.stdout.close(),
-                          count=3 + ("--draft" in words)) as wire:
+            with Tripwire(self.node.port, b'"prod/marked"',
+                          lambda: started.wait() and process.stdout.close()) as wire:
                 with subprocess.Popen(
                         [confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint, *words],
                         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
@@ -1238,113 +950,6 @@ class LostOutput(DirectoryTest):
                     stdout=writer, stderr=subprocess.PIPE, timeout=60, check=False)
                 self.assertEqual(done.returncode, status, done)
         self.assertEqual(self.configs(), {"b": 1})
-
-
-class UndoOfPolicies(DirectoryTest):
-    def test_added_policies_leave_no_trace(self):
-        def keys():
-            words = self.cli("get", "confman/", "--prefix", "--keys-only").split()
-            return {key: self.cli("get", key) for key in words if "polic" in key}
-
-        path = "/v1/vault/sys/policies/acl/deleted"
-        deny = POLICY.replace("read", "deny")
-        self.node.rest.put(path, {"policy": deny})
-        self.assertEqual(self.http("DELETE", path).status, 200)
-        before = keys()
-        self.assertEqual(list(before), ["confman/vault/deleted-policy/deleted"])
-        self.write(policies={"default": POLICY, "deleted": POLICY, "new": deny},
-                   user_quotas={"u": {"rate": 77777}})
-        with Tripwire(self.node.port, b"77777", lambda: None, True, count=2) as wire:
-            errors = self.attempt("apply", "tree", "--endpoint", wire.endpoint, status=1).stderr
-        self.assertIn("all 4 applied changes were undone", errors)
-        self.assertEqual(keys(), before)
-
-
-class Undo(DirectoryTest):
-    """The apply changes a schema, 300 configs in three transactions, and four other objects."""
-
-    def setUp(self):
-        super().setUp()
-        owns = {kind: ["*"] for kind in ("configs", "guards", "roles", "policies", "user_quotas")}
-        self.write(owns=owns, schemas={"app/": {"maxLength": 1}},
-                   configs={**numbered(200, "1"), "gone": 1}, roles={"old": {}})
-        self.cli("apply", "tree")
-        self.before = self.export("before")
-        self.write(owns=owns, schemas={"app/": {"minLength": 3}}, configs=numbered(300, "new"),
-                   guards={"app/": {"approvals": 1}}, policies={"p": POLICY},
-                   user_quotas={"u": {"rate": 77777}})
-
-    def apply(self, marker, action, status, **more):
-        started = threading.Event()
-
-        def act():
-            started.wait()
-            action(process)
-
-        with Tripwire(self.node.port, marker, act, **more) as wire:
-            with subprocess.Popen([confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
-                                  stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-                                  text=True) as process:
-                started.set()
-                errors = process.communicate(timeout=120)[1]
-        self.assertEqual(process.returncode, status, errors)
-        return errors
-
-    def test_a_concurrent_write_fails_its_step(self):
-        errors = self.apply(b'"app/k280"', lambda _: self.set("app/k290", "theirs"), 1)
-        self.assertIn("config prod/app/k290 was changed by someone else", errors)
-        self.assertIn("all 241 applied changes were undone", errors)
-        self.assertEqual(self.configs()["app/k290"], "theirs")
-        self.cli("config", "delete", "app/k290", "-e", "prod")
-        self.assertEqual(self.export("after"), self.before)
-
-    def test_a_lost_response_of_the_last_step(self):
-        errors = self.apply(b"77777", lambda _: None, 1, loses_response=True, count=2)
-        self.assertIn("all 306 applied changes were undone", errors)
-        self.assertEqual(self.export("after"), self.before)
-
-    def test_a_lost_response_of_a_transaction(self):
-        self.apply(b'"app/k280"', lambda _: None, 1, loses_response=True)
-        self.assertEqual(self.export("after"), self.before)
-
-    def test_an_equal_value_of_someone_else_is_not_undone(self):
-        self.apply(b'"app/k280"', lambda _: self.set("app/k240", "new"), PARTLY_APPLIED,
-                   loses_response=True)
-        self.assertEqual(self.configs(), {**numbered(200, "1"), "gone": 1, "app/k240": "new"})
-
-    def test_a_change_behind_the_apply_is_reported(self):
-        def interfere(_):
-            self.set("app/k007", "theirs")
-            self.set("added", 1)
-
-        errors = self.apply(b'"app/k280"', interfere, DRIFT)
-        self.assertIn("config prod/app/k007 was changed by someone else", errors)
-        self.assertIn("(objects: 1)", errors)   # What others add is not the directory's.
-        self.assertEqual(self.configs(), {**numbered(300, "new"), "app/k007": "theirs", "added": 1})
-
-    def test_signals(self):
-        for number in (signal.SIGINT, signal.SIGTERM):
-            errors = self.apply(b'"app/k280"', lambda process: process.send_signal(number), 1)
-            self.assertIn("interrupted before step 5 of 8", errors)
-            self.assertEqual(self.export(number.name), self.before)
-
-    def test_the_undo_keeps_the_changes_of_others(self):
-        def interfere(process):
-            self.set("app/k007", "theirs")
-            process.terminate()
-
-        errors = self.apply(b'"app/k280"', interfere, PARTLY_APPLIED)
-        self.assertIn("not undone: config prod/app/k007\n", errors)
-        self.assertEqual(self.configs(), {**numbered(200, "1"), "gone": 1, "app/k007": "theirs"})
-        items = self.http("GET", "/v1/config?limit=1000&environment=prod").json["items"]
-        self.assertLess(len({item["revision"] for item in items}), 20, "too many transactions")
-
-    def test_a_role_that_has_changed_is_not_overwritten(self):
-        theirs = {"permissions": [{"right": "read", "key": "k"}]}
-        errors = self.apply(b'"app/k280"', lambda _: self.node.rest.put("roles/old", theirs), 1)
-        self.assertIn("role old was changed by someone else", errors)
-        self.node.rest.put("roles/old", {})
-        self.assertEqual(self.export("after"), self.before)
 
 
 if __name__ == "__main__":

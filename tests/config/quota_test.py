@@ -40,14 +40,14 @@ class QuotaTest(CommandTest):
             wait_until(lambda r=request: rest.ask(*r).status == 429, 10, request)
         rest.set_config("other", 1)
 
-    def test_apply_adds_up_its_steps(self):
+    def test_a_plan_counts_all_its_changes(self):
         self.node.rest.put("quotas/prefix/team/", dict(max_keys=200))
         folder = pathlib.Path(self.node.folder, "d")
         folder.mkdir()
         (folder / "confman.yaml").write_text("owns: {}\n")
         configs = {"team/%d" % i: 1 for i in range(201)}
         (folder / "a.json").write_text(json.dumps(dict(environment="default", configs=configs)))
-        self.assertIn("the steps need 201 keys", self.attempt("plan", "d", status=1).stderr)
+        self.assertIn("quota", self.attempt("plan", "d", status=1).stderr)
 
 
 def test_an_older_quota_counts_from_the_upgrade_on():

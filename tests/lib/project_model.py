@@ -75,7 +75,7 @@ KINDS = dict(
     flag=Selection(rest="FLAG.* SEGMENTS? OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
     config=Selection(
         rest="CONFIG.* SINK_FEED HISTORY DIFF TXN ROLLBACK IMPORT EXPORT DOCUMENT SPRING DRAFTS? "
-             "PROMOTE DIRECTORY WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
+             "PROMOTE DIRECTORY APPLY STATE WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
         mcp=".*config.* who_runs .*_drafts? propose_change"),
     raw=Selection(etcd="/kv/(range.*|put|deleterange|txn) /watch /lock/.* /election/.* "
                        ".*/lease/(revoke|keepalive|timetolive)"),

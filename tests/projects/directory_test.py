@@ -60,12 +60,11 @@ class WholeCluster(DirectoryTest):
         self.cli("plan")
         self.cli("validate")
         with Node() as other:
-            self.assertIn("write the secret first", other.cli.expect(1, "apply", self.dir).stderr)
-            self.assertIn("the user does not exist",
-                          other.cli.expect(1, "apply", self.dir, "--force").stderr)
-            self.assertEqual(other.rest.get("environments")["items"], [])
+            self.assertIn("the user does not exist", other.cli.expect(1, "apply", self.dir).stderr)
             for role in MEMBERS:
                 other.rest.put("users/" + self.shop.user(role), dict(roles=[]))
+            self.assertIn("write the secret first", other.cli.expect(1, "apply", self.dir).stderr)
+            self.assertEqual(other.rest.get("environments")["items"], [])
             other.cli.must("apply", self.dir, "--force")
             other.cli.must("plan", self.dir)
             other.cli.must("export", "--dir", "again")
@@ -99,11 +98,10 @@ class Records(DirectoryTest):
         self.root.expect(404, "GET", "projects/cafe")
         self.assertEqual(self.configs("cafe/", "live"), {"cafe/a": 1})
 
-    def test_a_failed_apply_removes_its_project_and_members(self):
-        """Each dry run passes, because the service is free until the first project is written."""
+    def test_two_new_projects_cannot_share_a_service(self):
         self.write(projects=dict(one=dict(services=["web"]), two=dict(services=["web"])),
                    members={"one/shop-owner": "owner"})
-        self.assertIn("applied changes were undone", self.cli("apply", status=1))
+        self.assertIn("belongs to the project one", self.cli("apply", status=1))
         self.root.expect(404, "GET", "projects/one")
 
     def test_bad_files_are_refused(self):
@@ -183,21 +181,21 @@ class OneProject(DirectoryTest):
             self.cli("apply", status=status, token=team.tokens[role])
             self.write(project="pub", environment="prod", configs={"pub/by": role})
             self.cli("apply", "--draft", status=status, token=team.tokens[role])
-        for fields in (dict(schemas={"pub/by": dict(type="string")}),
-                       dict(members={"pub/shop-viewer": "viewer"})):
+        for fields, way in ((dict(schemas={"pub/by": dict(type="string")}), "--draft"),
+                            (dict(members={"pub/shop-viewer": "viewer"}), "an owner")):
             self.write(project="pub", **fields)
             for role in ("ci", "approver"):
-                self.assertIn("an owner", self.cli("apply", status=1, token=team.tokens[role]))
+                self.assertIn(way, self.cli("apply", status=1, token=team.tokens[role]))
             self.cli("apply", token=team.tokens["owner"])
             self.cli("plan", token=team.tokens["ci"])
 
-    def test_a_ci_key_applies_and_prunes_in_several_steps(self):
+    def test_a_ci_key_applies_and_prunes_a_large_change(self):
         self.token = Team(self.root, "big").tokens["ci"]
         owns = dict(configs=["*"], flags=["*"])
         self.write(owns=owns, environment="dev", flags={"big.f": FLAG},
                    configs={"big/k%d" % i: i for i in range(250)})
         denied = self.root.metric("confman_requests_denied_total")
-        self.assertIn("not atomically", self.cli("apply"))
+        self.assertIn("are applied atomically", self.cli("apply"))
         self.write(owns=owns, environment="dev", flags={"big.f": dict(FLAG, variants=dict(on=1))})
         self.assertNotIn("arning", self.cli("apply"))
         self.assertEqual(self.configs("big/"), {})

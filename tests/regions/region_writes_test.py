@@ -148,7 +148,7 @@ class StaleCopy(unittest.TestCase):
         eu.cli("user", "grant-role", "root", "root")
         both.settle()
         eu.cli("auth", "enable")
-        self.assertIn("HTTP 401", us.cli("plan", folder, status=3))
+        self.assertIn("log in", us.cli("plan", folder, status=1))
 
     @pytest.mark.check
     def test_apply_does_not_compare_the_directory_with_an_outdated_copy(self):
@@ -167,11 +167,11 @@ class StaleCopy(unittest.TestCase):
             eu.do("PUT", "config/k", dict(value="drifted"))
             eventually(lambda: not is_connected(us, eu))
             for verb in ("plan", "apply"):
-                self.assertIn("the home region is unavailable", us.cli(verb, folder, status=3))
+                self.assertIn("cannot be reached", us.cli(verb, folder, status=3))
             self.assertIn("No changes", us.cli("plan", folder, "--consistency", "session"))
             configs = pathlib.Path(folder, "configs", "default.yaml")
             configs.write_text(configs.read_text().replace("wanted", "other"))
-            self.assertIn("may miss changes", us.cli("apply", folder, status=3))
+            self.assertIn("cannot be reached", us.cli("apply", folder, status=3))
             for line in ("config set k v", "role add r", "secret put s a=1", "approle put a",
                          "flag delete f", "rollback v1 k"):
                 output = us.cli(*line.split(), status=3)

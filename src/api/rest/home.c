@@ -1,5 +1,6 @@
 /* Decides which REST requests belong to the home region, and rewrites them for forwarding. */
 #include "api/rest/change/change.h"
+#include "api/rest/directory/directory.h"
 #include "core/arrival/arrival.h"
 #include "core/machine/machine.h"
 #include "core/region/outage.h"
@@ -21,7 +22,8 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_USERS,           ROUTE_USER,         ROUTE_ROLES,        ROUTE_ROLE,
         ROUTE_SPRING,          ROUTE_DOCUMENT,     ROUTE_PROJECTS,     ROUTE_PROJECT,
         ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS, ROUTE_DIRECTORY,    ROUTE_DATABASES,
-        ROUTE_DATABASE,        ROUTE_ROTATIONS,    ROUTE_ROTATION,
+        ROUTE_DATABASE,        ROUTE_ROTATIONS,    ROUTE_ROTATION,     ROUTE_APPLY,
+        ROUTE_STATE,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)
@@ -57,6 +59,8 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
 {
     if (c->flag || c->trial || c->route == ROUTE_DIRECTORY || c->route == ROUTE_FLAG_USAGE)
         return c->writes || c->deletes;
+    if (c->route == ROUTE_APPLY && c->apply && c->apply->is_local)
+        return false;
     return !http_method_in_list("GET, HEAD, LIST", http->method);
 }
 

@@ -58,6 +58,7 @@ struct rest_call {
     struct trial *trial; /* a schema and a value to test against it */
     /* These are read only by their own routes' functions, and must not be tested for NULL. */
     union {
+        struct directory_options *apply;
         struct audit_query *audit;
         struct batch_request *batch;
         struct can_i_query *can_i;
@@ -140,8 +141,8 @@ struct rest_call {
     struct span tag;
 };
 
-/* The one path that takes a larger body than others: a file to import. */
-#define REST_LARGE_PATH "/v1/import"
+/* True for the paths that take a larger body than others, such as a file to import. */
+bool rest_takes_large_body(struct span path);
 enum { REST_LARGE_BYTES_MAX = IMPORT_FILE_MAX };
 
 /* Whether the path belongs to this door: "/v1" or below, OFREP's "/ofrep/v1", Prometheus', Spring's

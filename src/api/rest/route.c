@@ -144,7 +144,7 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
                                    struct arena *arena, const char **detail)
 {
     bool document = c->route == ROUTE_KEY || c->route == ROUTE_CONFIG || c->route == ROUTE_SCHEMA ||
-                    c->route == ROUTE_IMPORT;
+                    c->route == ROUTE_IMPORT || c->route == ROUTE_APPLY;
     if ((document && !c->deletes) || !http_body_wants_dry_run(http->body, arena))
         return ERR_OK;
     return http_refuse(detail, ERR_BAD_REQUEST,
@@ -417,6 +417,12 @@ static enum err check_headers(const struct http_request *http, const struct rest
                            "Content-Range is not supported; send the whole value");
     enum err e = check_environment_header(http, c, reads, arena, detail);
     return e == ERR_OK ? check_header_dry_run(http, c, arena, detail) : e;
+}
+
+bool rest_takes_large_body(struct span path)
+{
+    return span_is(path, "/v1/import") || span_is(path, "/v1/apply") ||
+           span_is(path, "/v1/rollback");
 }
 
 enum err rest_parse_request(const struct http_request *http, struct arena *arena,

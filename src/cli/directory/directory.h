@@ -1,9 +1,8 @@
 /* directory: the commands that treat a directory of YAML files as the desired state of a cluster.
  *
- * The commands use only released APIs. An object is deleted only if confman.yaml declares it as
- * owned. If the server has filtered a list by permissions, the command fails instead of assuming
- * that the omitted objects do not exist. docs/configs/directory.md describes the layout. Each
- * function returns an exit status. */
+ * The commands read and write the files, and print results. The server compares, validates and
+ * commits (api/rest/directory). docs/configs/directory.md describes the layout. Each function
+ * returns an exit status. */
 #pragma once
 #include "cli/options.h"
 

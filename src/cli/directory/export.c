@@ -4,64 +4,16 @@
 #include <errno.h>
 #include <strings.h>
 #include <sys/stat.h>
+#include "base/text.h"
 #include "cli/directory/directory_int.h"
-#include "core/config/config.h"
+#include "cli/door.h"
+#include "io/loop/loop.h"
 #include "wire/docfile/docfile.h"
 #include "wire/yaml/yaml.h"
 
 /* The export starts a new file after FILE_JSON_BYTES of JSON, so that each file can be read back
  * within the parser's limits. */
 enum { FILE_JSON_BYTES = 2 << 20, FILE_BYTES_MAX = 64 << 20 };
-
-/* ---- selecting the objects to export ---- */
-
-static void own_kind(struct directory_command *r, const struct object_kind *kind,
-                     const char *environment, const char *prefix)
-{
-    struct object_selector s = { kind, span_text(prefix ? prefix : ""), true };
-    bool named_by_environment = kind == KIND(ENVIRONMENT) || kind->scope == SCOPE_PER_ENVIRONMENT;
-    if (environment && named_by_environment)
-        s = (struct object_selector){ kind, span_text(environment), false };
-    else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
-        s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
-    directory_mark_managed(r, s);
-}
-
-/* Returns NULL for all kinds. */
-static const char *default_kinds(const struct directory_command *r, bool in_environment)
-{
-    if (r->options.n_args)
-        return "configs";
-    if (r->project.len)
-        return in_environment ? "configs,flags,segments" : "configs,flags,segments,schemas";
-    return in_environment ? "environments,configs,flags,segments,shared_rules" : NULL;
-}
-
-static int select_objects(struct directory_command *r)
-{
-    const struct options *o = &r->options;
-    const char *prefix = o->n_args ? o->args[0] : NULL;
-    const char *environment = option_text_or(o, "environment", prefix ? "default" : NULL);
-    const char *kinds = option_text_or(o, "kinds", default_kinds(r, environment != NULL));
-    r->owned_names.n = r->owned_prefixes.n = 0;
-    if (environment && !environment_name_is_valid(span_text(environment)))
-        return cli_error(EXIT_USAGE, ENVIRONMENT_RULE);
-    if (prefix && strchr(prefix, '*'))
-        return cli_error(EXIT_USAGE, "with --dir, PREFIX cannot contain *; it is no pattern");
-    /* The export of a cluster without projects does not own those that are created later. */
-    for (size_t i = 0; !kinds && i < (r->projects.n ? KIND_COUNT : KIND_PROJECT); i++)
-        own_kind(r, &directory_kinds[i], NULL, NULL);
-    for (char *rest = kinds ? arena_text(r->arena, span_text(kinds)) : NULL; rest;) {
-        const char *word = strsep(&rest, ",");
-        const struct object_kind *kind = directory_find_object_kind(span_text(word));
-        if (!kind)
-            return cli_error(EXIT_USAGE, "unknown kind \"%s\"; the valid ones are " KIND_SECTIONS,
-                             word);
-        own_kind(r, kind, environment, prefix);
-    }
-    directory_dedup_managed(r);
-    return EXIT_DONE;
-}
 
 /* ---- files ---- */
 
@@ -158,125 +110,139 @@ static void write_file_name(struct span name, struct buf *out)
     }
 }
 
-static struct span environment_of(const struct managed_object *x)
+static struct span environment_of(const struct object_kind *kind, const struct jdoc *object)
 {
     struct span environment;
-    (void)directory_split_env_and_name(x->kind, x->name, &environment);
+    (void)directory_split_name(kind, object->name, &environment);
     return environment;
 }
 
-static bool shares_file(const struct managed_object *a, const struct managed_object *b)
+/* Returns the content of the next file as JSON. It starts with the member *at of `all`, the objects
+ * of one kind, and *at is advanced past its last one. */
+static struct span build_document(struct directory_command *r, const struct object_kind *kind,
+                                  const struct jdoc *all, uint32_t *at)
 {
-    return a->kind == b->kind && span_equal(environment_of(a), environment_of(b));
-}
-
-/* Returns the content of the next export file as JSON. The file starts with the object at index *at
- * of r->current. Advances *at past the file's last object. */
-static struct span build_document(struct directory_command *r, size_t *at)
-{
-    const struct managed_object *first = &r->current.items[*at];
-    bool single = first->kind->scope == SCOPE_PER_ENVIRONMENT;
-    struct span environment = environment_of(first);
+    const struct jdoc *first = &all->items[*at];
+    bool single = kind->scope == SCOPE_PER_ENVIRONMENT;
+    struct span environment = environment_of(kind, first);
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_u8(&b, '{');
-    if (first->kind->scope != SCOPE_CLUSTER) {
+    if (kind->scope != SCOPE_CLUSTER) {
         buf_text(&b, "\"environment\":");
         jdoc_write_text(environment, &b);
         buf_u8(&b, ',');
     }
-    buf_format(&b, "\"%s\":%s", first->kind->section, single ? "" : "{");
+    buf_format(&b, "\"%s\":%s", kind->section, single ? "" : "{");
     do {
-        const struct managed_object *x = &r->current.items[(*at)++];
+        const struct jdoc *x = &all->items[(*at)++];
         if (!single) {
             buf_text(&b, x == first ? "" : ",");
-            jdoc_write_text(directory_split_env_and_name(x->kind, x->name, &environment), &b);
+            jdoc_write_text(directory_split_name(kind, x->name, &environment), &b);
             buf_u8(&b, ':');
         }
-        buf_span(&b, x->value);
-    } while (*at < r->current.n && shares_file(first, &r->current.items[*at]) &&
+        jdoc_write(x, &b);
+    } while (*at < all->n && span_equal(environment, environment_of(kind, &all->items[*at])) &&
              b.len < FILE_JSON_BYTES);
     buf_text(&b, single ? "}" : "}}");
     return arena_take(&r->scratch, &b);
 }
 
-static int write_objects(struct directory_command *r, const char *folder)
+static int write_kind(struct directory_command *r, const char *folder,
+                      const struct object_kind *kind, const struct jdoc *all)
 {
     int status = EXIT_DONE;
-    for (size_t at = 0, part = 0; status == EXIT_DONE && at < r->current.n;) {
-        const struct managed_object *first = &r->current.items[at];
+    for (uint32_t at = 0, part = 0; status == EXIT_DONE && at < all->n;) {
+        struct span environment = environment_of(kind, &all->items[at]);
         struct buf stem;
         arena_reset(&r->scratch);
-        part = at && shares_file(first - 1, first) ? part + 1 : 1;
+        part =
+            at && span_equal(environment, environment_of(kind, &all->items[at - 1])) ? part + 1 : 1;
         buf_open(&stem, &cli_heap);
-        buf_format(&stem, "%s/%s", folder, first->kind->section);
-        if (first->kind->scope != SCOPE_CLUSTER) {
+        buf_format(&stem, "%s/%s", folder, kind->section);
+        if (kind->scope != SCOPE_CLUSTER) {
             status = make_folder(arena_text(&r->scratch, buf_all(&stem)));
             buf_u8(&stem, '/');
-            write_file_name(environment_of(first), &stem);
+            write_file_name(environment, &stem);
         }
         if (part > 1)
-            buf_format(&stem, "+%zu", part);
+            buf_format(&stem, "+%u", part);
         const char *path = arena_take_text(&r->scratch, &stem);
         if (status == EXIT_DONE)
-            status = write_document(r, path, build_document(r, &at));
+            status = write_document(r, path, build_document(r, kind, all, &at));
     }
     return status;
 }
 
-/* Returns the text of confman.yaml, which lists the objects that the directory owns. An export has
- * at most one name or prefix for each kind. */
+/* Writes the files of the objects, and the list of them. Sets *n to their number. */
+static int write_objects(struct directory_command *r, const char *folder, size_t *n)
+{
+    int status = EXIT_DONE;
+    struct buf list;
+    buf_open(&list, &cli_heap);
+    buf_format(&list, "# Export %lld: what it has written here, which confman apply may delete.\n",
+               (long long)loop_wall_now_ms());
+    for (const struct object_kind *kind = directory_kinds; kind < directory_kinds + KIND_COUNT;
+         kind++) {
+        const struct jdoc *all =
+            jdoc_get_typed(jdoc_get(r->answer, "objects"), kind->section, JDOC_OBJECT);
+        if (all && status == EXIT_DONE)
+            status = write_kind(r, folder, kind, all);
+        for (uint32_t i = 0; all && i < all->n; i++, ++*n, arena_reset(&r->scratch)) {
+            struct managed_object x = { kind, all->items[i].name,
+                                        .before = jdoc_serialize(&all->items[i], &r->scratch) };
+            buf_format(&list, "%.*s\n", SPAN_ARG(directory_exported_line(&x, &r->scratch)));
+        }
+    }
+    if (status == EXIT_DONE)
+        status =
+            create_file(arena_format(r->arena, "%s/" DIRECTORY_EXPORTED, folder), buf_all(&list));
+    buf_close(&list);
+    return status;
+}
+
+/* Returns the text of confman.yaml. An export owns one name or prefix of each of its kinds. */
 static struct span build_manifest(struct directory_command *r)
 {
-    const struct directory_objects *lists[] = { &r->owned_names, &r->owned_prefixes };
+    const struct jdoc *owns = jdoc_get_typed(r->answer, "owns", JDOC_OBJECT);
+    struct span project = jdoc_get_text(r->answer, "project");
     struct buf b;
     buf_open(&b, &cli_heap);
-    if (r->project.len) {
+    if (project.len) {
         buf_text(&b, "# confman apply changes and deletes nothing outside this project.\n"
                      "project: ");
-        yaml_write_string(r->project, &b);
+        yaml_write_string(project, &b);
         buf_u8(&b, '\n');
     }
     buf_text(
         &b, "# confman apply deletes the objects with these names that you remove from the files.\n"
             "owns:\n");
-    for (size_t k = 0; k < 2; k++)
-        for (size_t i = 0; i < lists[k]->n; i++) {
-            const struct managed_object *x = &lists[k]->items[i];
-            buf_format(&b, "  %s: [", x->kind->section);
-            yaml_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
-            buf_text(&b, "]\n");
-        }
+    for (const struct object_kind *kind = directory_kinds; kind < directory_kinds + KIND_COUNT;
+         kind++) {
+        const struct jdoc *entries = directory_plan_list(owns, kind->section);
+        if (!entries->n)
+            continue;
+        buf_format(&b, "  %s: [", kind->section);
+        yaml_write_string(entries->items->text, &b);
+        buf_text(&b, "]\n");
+    }
     return arena_take(r->arena, &b);
 }
 
-/* Rejects invalid object names, which can exist if their keys were written through etcd's API. */
-static int check_names(struct directory_command *r)
+static int download(struct directory_command *r, const char *consistency)
 {
-    for (size_t i = 0; i < r->current.n; i++) {
-        const struct managed_object *x = &r->current.items[i];
-        struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
-        if (x->kind->scope != SCOPE_CLUSTER &&
-            (!environment_name_is_valid(environment) ||
-             (x->kind->scope == SCOPE_IN_ENVIRONMENT && !key.len)))
-            return cli_error(EXIT_REFUSED, "%s has an invalid name; delete its key, or export less",
-                             directory_object_label(x->kind, x->name, r->arena));
-    }
-    return EXIT_DONE;
-}
-
-/* Checks that the environment exists, because the export of a mistyped one would just look
- * empty. */
-static int check_environment(struct directory_command *r)
-{
-    const char *name = option_text(&r->options, "environment");
-    if (!name || r->current.n || strcmp(name, "default") == 0)
-        return EXIT_DONE;
-    directory_fetch_environments(r);
-    if (!r->knows_environments ||
-        directory_objects_find(&r->environments, KIND(ENVIRONMENT), span_text(name)))
-        return EXIT_DONE;
-    return cli_error(EXIT_REFUSED, "environment %s not found; see confman environment list", name);
+    const struct options *o = &r->options;
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/state");
+    path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
+    path_query(&path, "environment", option_text(o, "environment"));
+    path_query(&path, "kinds", option_text(o, "kinds"));
+    path_query(&path, "project", r->project.len ? o->project : NULL);
+    if (consistency && !space_separated_list_contains("serializable linearizable", consistency))
+        path_query(&path, "consistency", consistency);
+    return directory_explain(r,
+                             directory_send(r, "GET", arena_take_text(r->arena, &path), SPAN_NONE));
 }
 
 /* confman.yaml is written last, so that an incomplete export cannot be applied. */
@@ -284,38 +250,22 @@ int directory_run_export_command(const struct options *o, struct arena *arena)
 {
     const char *folder = option_text(o, "dir");
     struct directory_command r;
-    directory_init_command_state(&r, o, arena);
-    int status = select_objects(&r);
+    size_t n = 0;
+    directory_command_open(&r, o, arena);
+    int status = check_empty(folder);
     if (status == EXIT_DONE)
-        status = check_empty(folder);
-    if (status == EXIT_DONE)
-        status = directory_discover_projects(&r);
-    /* The first selection has only checked the options, because it depends on the projects. */
-    if (status == EXIT_DONE)
-        status = select_objects(&r);
-    struct span manifest = build_manifest(&r);
-    if (status == EXIT_DONE)
-        status = directory_confine(&r);
-    if (status == EXIT_DONE)
-        status = directory_fetch_current_state(&r);
-    if (status == EXIT_DONE)
-        status = check_names(&r);
-    if (status == EXIT_DONE)
-        status = check_environment(&r);
+        status = download(&r, o->consistency);
     if (status == EXIT_DONE)
         status = make_folder(folder);
     if (status == EXIT_DONE)
-        status = write_objects(&r, folder);
+        status = write_objects(&r, folder, &n);
     if (status == EXIT_DONE)
-        status = create_file(arena_format(arena, "%s/" DIRECTORY_EXPORTED, folder),
-                             directory_list_exported(&r));
-    if (status == EXIT_DONE)
-        status =
-            create_file(arena_format(arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder), manifest);
+        status = create_file(arena_format(arena, "%s/" DIRECTORY_MANIFEST ".yaml", folder),
+                             build_manifest(&r));
     if (status == EXIT_DONE && o->json)
-        printf("{\"objects\":%zu}\n", r.current.n);
+        printf("{\"objects\":%zu}\n", n);
     else if (status == EXIT_DONE)
-        printf("Exported to %s. Objects: %zu\n", terminal_escape_single_line(folder), r.current.n);
-    directory_free_command_state(&r);
+        printf("Exported to %s. Objects: %zu\n", terminal_escape_single_line(folder), n);
+    directory_command_close(&r);
     return status;
 }

@@ -7,9 +7,11 @@
  * purpose. {$bytes: BASE64} is a binary value, and {$json: VALUE} gives any value the type json. */
 #include <dirent.h>
 #include <errno.h>
+#include <limits.h>
 #include <stdlib.h>
 #include <strings.h>
 #include <sys/stat.h>
+#include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
 #include "core/config/config.h"
@@ -21,7 +23,8 @@
 struct loader {
     struct directory_command *run;
     const struct source_file *file;
-    bool has_manifest;
+    bool has_manifest, owns_all;
+    struct span first_owned; /* the first entry of "owns" that is not "*" */
 };
 
 /* ---- errors ---- */
@@ -57,69 +60,52 @@ static void refuse_path(struct directory_command *r, const char *path, const cha
         cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report_error(struct directory_command *r, const struct managed_object *object,
-                            struct directory_error error)
+static int compare_objects(const void *left, const void *right)
 {
-    const char *end = error.message[0] == '/' ? strstr(error.message, ": ") : NULL;
-    if (end && !error.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
-        error = (struct directory_error){ end + 2,
-                                          span_of(error.message, (size_t)(end - error.message)) };
-    const char *message =
-        arena_format(&r->scratch, "%s: %.*s%s%s",
-                     directory_object_label(object->kind, object->name, &r->scratch),
-                     SPAN_ARG(error.pointer), error.pointer.len ? ": " : "", error.message);
-    if (object->file)
-        report_at(r, object->file, object->node, error.pointer, message);
-    else
-        refuse_path(r, "the changes break an object outside the directory", message);
+    const struct file_object *a = left, *b = right;
+    return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
 
-void directory_warn(struct directory_command *r, const char *message)
+const struct file_object *directory_find_in_files(const struct directory_command *r,
+                                                  const struct object_kind *kind, struct span name)
 {
-    if (r->warnings.n > DIRECTORY_ERRORS_MAX)
-        return;
-    if (r->warnings.n == DIRECTORY_ERRORS_MAX)
-        message = "more warnings are not shown";
-    VEC_PUSH(&r->warnings, &cli_heap, arena_text(r->arena, span_text(message)));
+    const struct file_object wanted = { .kind = kind, .name = name };
+    return r->objects.n && kind
+               ? bsearch(&wanted, r->objects.items, r->objects.n, sizeof(wanted), compare_objects)
+               : NULL;
 }
 
-int directory_exit_status_for_errors(const struct directory_command *r)
+void directory_report(struct directory_command *r, const struct object_kind *kind, struct span name,
+                      struct directory_error error)
 {
-    if (r->errors > DIRECTORY_ERRORS_MAX)
-        cli_error(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
-    return r->errors ? EXIT_USAGE : EXIT_DONE;
+    const struct file_object *x = directory_find_in_files(r, kind, name);
+    const char *message = arena_format(
+        r->arena, "%s%s%.*s%s%s", kind ? directory_label(kind, name, r->arena) : "",
+        kind ? ": " : "", SPAN_ARG(error.pointer), error.pointer.len ? ": " : "", error.message);
+    if (x)
+        report_at(r, x->file, x->node, error.pointer, message);
+    else if (count_error(r))
+        cli_error(EXIT_USAGE, "%s", terminal_escape_single_line(message));
 }
 
 /* ---- the manifest ---- */
 
 static void read_owned(struct loader *l, const struct object_kind *kind, const struct jdoc *entry)
 {
-    struct object_selector s = { kind, entry->text, false };
-    if (entry->type != JDOC_STRING) {
-        refuse(l, entry, "must be a name, or a prefix followed by *; quote it");
-        return;
-    }
-    s.is_prefix = s.name.len && s.name.data[s.name.len - 1] == '*';
-    s.name.len -= s.is_prefix;
-    if (s.name.len && !l->run->first_owned.len)
-        l->run->first_owned = entry->text;
-    struct span environment, key = directory_split_env_and_name(kind, s.name, &environment);
-    bool names_environment = environment.len < s.name.len && environment_name_is_valid(environment);
-    bool good = s.is_prefix ? !s.name.len || names_environment
-                            : names_environment && key.len && key.data[key.len - 1] != '/';
-    if (kind->scope == SCOPE_IN_ENVIRONMENT && !good)
-        refuse(l, entry, "must be ENVIRONMENT/PREFIX*, ENVIRONMENT/KEY, or \"*\" for all");
-    else if (s.name.len && memchr(s.name.data, '*', s.name.len))
-        refuse(l, entry, "can have a * only at its end; list each prefix");
-    else
-        directory_mark_managed(l->run, s);
+    const char *why = directory_owns_error(kind, entry);
+    if (why)
+        refuse(l, entry, why);
+    else if (span_is(entry->text, "*"))
+        l->owns_all = true;
+    else if (!l->first_owned.len)
+        l->first_owned = entry->text;
 }
 
 static void read_owns(struct loader *l, const struct jdoc *owns)
 {
     for (uint32_t i = 0; i < owns->n; i++) {
         const struct jdoc *list = &owns->items[i];
-        const struct object_kind *kind = directory_find_object_kind(list->name);
+        const struct object_kind *kind = directory_find_kind(list->name);
         if (!kind)
             refuse(l, list, "unknown kind; the valid ones are " KIND_SECTIONS);
         else if (list->type != JDOC_ARRAY)
@@ -134,16 +120,7 @@ static void read_owns(struct loader *l, const struct jdoc *owns)
 static void add_object(struct loader *l, const struct object_kind *kind, struct span name,
                        const struct jdoc *node)
 {
-    struct directory_command *r = l->run;
-    struct managed_object x = { .kind = kind, .name = name, .file = l->file, .node = node };
-    struct directory_error defect = { 0 };
-    arena_reset(&r->scratch);
-    x.value = arena_copy(r->arena, kind->normalize ? kind->normalize(node, &r->scratch, &defect)
-                                                   : jdoc_serialize(node, &r->scratch));
-    if (defect.message)
-        directory_report_error(r, &x, defect);
-    else
-        directory_objects_add(&r->desired, x);
+    VEC_PUSH(&l->run->objects, &cli_heap, ((struct file_object){ kind, name, l->file, node }));
 }
 
 static void read_section(struct loader *l, const struct object_kind *kind,
@@ -182,7 +159,7 @@ static void read_project(struct loader *l, const struct jdoc *field)
 
 static void read_field(struct loader *l, const struct jdoc *field, bool is_manifest)
 {
-    const struct object_kind *kind = directory_find_object_kind(field->name);
+    const struct object_kind *kind = directory_find_kind(field->name);
     if (kind) {
         if (field->type != JDOC_NULL)
             read_section(l, kind, field);
@@ -207,6 +184,7 @@ static void read_field(struct loader *l, const struct jdoc *field, bool is_manif
         if (field->type != JDOC_STRING || config_key_validation_error(field->text))
             refuse(l, field, "must be a short text, such as cart-config");
     } else if (field->type == JDOC_OBJECT) {
+        l->run->owns = field;
         read_owns(l, field);
     } else if (field->type != JDOC_NULL) {
         refuse(l, field, "must be a mapping of kinds to lists, as in configs: [prod/app/*]");
@@ -346,7 +324,18 @@ static bool has_manifest(const char *folder, struct arena *arena)
     return false;
 }
 
-int directory_load(struct directory_command *r, const char *path)
+/* The name must be the same in every checkout, and differ between teams, most of whose folders are
+ * called "config". If it is empty, the server uses the project's. */
+static struct span default_name(const struct loader *l, const char *path)
+{
+    char real[PATH_MAX];
+    if (l->first_owned.len || l->owns_all)
+        return l->first_owned;
+    return arena_format_span(l->run->arena, "%s/",
+                             realpath(path, real) ? strrchr(real, '/') + 1 : "");
+}
+
+int directory_read_files(struct directory_command *r, const char *path)
 {
     struct loader l = { .run = r };
     if (!path[0] || !has_manifest(path, r->arena))
@@ -355,16 +344,38 @@ int directory_load(struct directory_command *r, const char *path)
                          ".yaml; confman export --dir writes one",
                          path);
     read_folder(&l, path, 0);
-    directory_dedup_managed(r);
-    directory_objects_sort(&r->desired);
-    for (size_t i = 1; i < r->desired.n; i++) {
-        const struct managed_object *x = &r->desired.items[i];
-        arena_reset(&r->scratch);
-        if (directory_object_compare(x - 1, x) == 0)
-            directory_report_error(r, x,
-                                   (struct directory_error){
-                                       .message = arena_format(&r->scratch, "is also defined in %s",
-                                                               x[-1].file->path) });
+    if (r->objects.n)
+        qsort(r->objects.items, r->objects.n, sizeof(*r->objects.items), compare_objects);
+    for (size_t i = 1; i < r->objects.n; i++) {
+        const struct file_object *x = &r->objects.items[i];
+        if (compare_objects(x - 1, x) == 0)
+            report_at(r, x->file, x->node, SPAN_NONE,
+                      arena_format(r->arena, "%s: is also defined in %s",
+                                   directory_label(x->kind, x->name, r->arena), x[-1].file->path));
     }
-    return directory_exit_status_for_errors(r);
+    r->name = r->name.len ? r->name : default_name(&l, path);
+    if (r->errors > DIRECTORY_ERRORS_MAX)
+        cli_error(EXIT_USAGE, "%zu more errors are not shown", r->errors - DIRECTORY_ERRORS_MAX);
+    return r->errors ? EXIT_USAGE : EXIT_DONE;
+}
+
+int directory_confine_changes(const struct options *o, struct span json, struct arena *arena)
+{
+    const struct jdoc *list = o->project ? directory_parse_json(json, arena) : NULL;
+    if (o->project && !list)
+        return cli_error(EXIT_USAGE, "apply: %s cannot be read as JSON", o->args[0]);
+    if (!jdoc_is(list, JDOC_ARRAY))
+        list = jdoc_get_typed(list, "changes", JDOC_ARRAY);
+    for (uint32_t i = 0; list && i < list->n; i++) {
+        const struct jdoc *change = &list->items[i];
+        struct span kind = jdoc_get_text(change, "kind");
+        struct span owner = span_is(kind, "secret") ? jdoc_get_text(change, "namespace")
+                                                    : project_name_of(jdoc_get_text(change, "key"));
+        if (span_is(kind, "environment") || !span_is(owner, o->project))
+            return cli_error(EXIT_USAGE,
+                             "apply: change %u of %s is not of a config, flag or secret of project "
+                             "%s; give its full name, or select no project",
+                             i + 1, o->args[0], o->project);
+    }
+    return EXIT_DONE;
 }

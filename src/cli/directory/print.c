@@ -1,4 +1,5 @@
 /* Prints a plan as text, Markdown or JSON. */
+#include "base/text.h"
 #include "cli/directory/directory_int.h"
 #include "wire/yaml/yaml.h"
 
@@ -6,6 +7,19 @@ enum {
     CONTEXT_LINES = 2,
     MARKDOWN_BYTES_MAX = 60000, /* GitHub accepts comments of 65,536 characters */
 };
+
+const struct jdoc *directory_plan_list(const struct jdoc *plan, const char *field)
+{
+    static const struct jdoc none = { .type = JDOC_ARRAY };
+    const struct jdoc *list = jdoc_get_typed(plan, field, JDOC_ARRAY);
+    return list ? list : &none;
+}
+
+const char *directory_label_of(const struct jdoc *item, struct arena *arena)
+{
+    const struct object_kind *kind = directory_find_kind(jdoc_get_text(item, "kind"));
+    return kind ? directory_label(kind, jdoc_get_text(item, "name"), arena) : "an object";
+}
 
 /* ---- the difference ---- */
 
@@ -22,12 +36,11 @@ static struct span last_line(struct span text)
 }
 
 /* Returns an object's value as indented lines of YAML, for the plan's diff. */
-static struct span render(const struct managed_object *x, struct arena *arena)
+static struct span render(const struct jdoc *value, bool exists, struct arena *arena)
 {
-    const struct jdoc *value = x ? directory_parse_json(x->value, arena) : NULL;
     struct buf b;
     if (!value)
-        return x ? SPAN("  (not UTF-8)\n") : SPAN_NONE;
+        return exists ? SPAN("  (not UTF-8)\n") : SPAN_NONE;
     buf_open(&b, &cli_heap);
     yaml_write_value(value, 0, YAML_SOURCE, &b);
     struct span text = arena_take(arena, &b);
@@ -69,116 +82,102 @@ static void write_difference(struct span before, struct span after, struct buf *
         write_lines(' ', span_of(before.data + before.len, tail), CONTEXT_LINES, out);
 }
 
-static void write_guard(const struct reach *x, struct buf *out)
+static void write_guard(const struct jdoc *guard, struct buf *out)
 {
-    buf_text(out, x->hidden ? ", a guard of keys that you cannot read" : ", guard ");
-    if (!x->hidden)
-        yaml_write_string(x->guard, out);
-    if (x->approvals)
-        buf_format(out, " (approvals: %lld)", (long long)x->approvals);
-    buf_text(out, x->rollout ? " (requires a rollout)" : "");
+    long long approvals = jdoc_get_uint(guard, "approvals", 0);
+    buf_text(out, jdoc_get(guard, "name") ? ", guard " : ", a guard of keys that you cannot read");
+    if (jdoc_get(guard, "name"))
+        yaml_write_string(jdoc_get_text(guard, "name"), out);
+    if (approvals)
+        buf_format(out, " (approvals: %lld)", approvals);
+    buf_text(out, jdoc_get_bool(guard, "rollout") ? " (requires a rollout)" : "");
 }
 
-static void write_reaches(const struct reaches *list, const char *start, struct buf *out)
+static void write_reaches(const struct jdoc *owner, const char *start, struct buf *out)
 {
-    for (size_t i = 0; i < list->n; i++) {
-        const struct reach *x = &list->items[i];
-        if (x->guarded)
-            write_guard(x, out);
-        else
-            buf_format(out, "%s environment %.*s", start, SPAN_ARG(x->environment));
-        if (i + 1 == list->n || !x[1].guarded)
-            buf_u8(out, '\n');
+    const struct jdoc *all = directory_plan_list(owner, "reaches");
+    for (uint32_t i = 0; i < all->n; i++) {
+        const struct jdoc *guards = directory_plan_list(&all->items[i], "guards");
+        buf_format(out, "%s environment %.*s", start,
+                   SPAN_ARG(jdoc_get_text(&all->items[i], "environment")));
+        for (uint32_t k = 0; k < guards->n; k++)
+            write_guard(&guards->items[k], out);
+        buf_u8(out, '\n');
     }
 }
 
-static void write_change(struct directory_command *r, const struct planned_change *c,
-                         struct buf *out)
+static void write_change(struct directory_command *r, const struct jdoc *c, struct buf *out)
 {
     struct arena *arena = &r->scratch;
+    const struct jdoc *reaches = directory_plan_list(c, "reaches"), *to = jdoc_get(c, "to");
+    bool is_new = span_is(jdoc_get_text(c, "change"), "added");
     arena_reset(arena);
-    const char *sign = !c->before ? "+" : c->after ? "~" : "-";
-    buf_format(out, "%s %s\n", sign, directory_object_label(c->kind, c->name, arena));
-    write_difference(render(c->before, arena), render(c->after, arena), out);
-    /* List the affected environments only if there are several. A single one is already shown in
-     * the object's name. */
-    if (c->reaches.n > 1)
-        write_reaches(&c->reaches, "      reaches", out);
+    buf_format(out, "%s %s\n", is_new ? "+" : to ? "~" : "-", directory_label_of(c, arena));
+    write_difference(render(jdoc_get(c, "from"), !is_new, arena), render(to, false, arena), out);
+    /* A single environment without guards is already shown in the object's name. */
+    if (reaches->n > 1 || (reaches->n && directory_plan_list(reaches->items, "guards")->n))
+        write_reaches(c, "      reaches", out);
 }
 
 /* ---- the summary ---- */
 
-struct totals {
-    size_t added, changed, deleted;
-};
-
-static struct totals count(const struct directory_command *r)
+static void write_rollouts(struct directory_command *r, const char *start, struct buf *out)
 {
-    struct totals t = { 0 };
-    for (size_t i = 0; i < r->changes.n; i++) {
-        t.added += !r->changes.items[i]->before;
-        t.deleted += !r->changes.items[i]->after;
+    const struct jdoc *all = directory_plan_list(r->plan, "rollouts");
+    for (uint32_t i = 0; i < all->n && i < DIRECTORY_ERRORS_MAX; i++) {
+        long long id = jdoc_get_uint(&all->items[i], "id", 0);
+        buf_format(out, "%sRollout %lld is changing %s", start, id,
+                   directory_label_of(&all->items[i], &r->scratch));
+        if (jdoc_get_bool(&all->items[i], "unplanned"))
+            buf_format(out,
+                       ", but the directory does not; make the same change there, or run confman "
+                       "rollout abort %lld",
+                       id);
+        buf_text(out, ".\n");
     }
-    t.changed = r->changes.n - t.added - t.deleted;
-    return t;
 }
 
-const char *directory_describe_active_rollout(const struct object_in_rollout *object,
-                                              struct arena *arena)
+static void write_steps(const struct directory_command *r, const char *start, struct buf *out)
 {
-    const char *text = arena_format(arena, "%lld is changing %s", (long long)object->rollout,
-                                    directory_object_label(object->kind, object->name, arena));
-    return object->unplanned ? arena_format(arena,
-                                            "%s, but the directory does not; make the same change "
-                                            "there, or run confman rollout abort %lld",
-                                            text, (long long)object->rollout)
-                             : text;
-}
-
-static void write_warnings(const struct directory_command *r, const char *start, struct buf *out)
-{
-    for (size_t i = 0; i < r->warnings.n; i++)
-        buf_format(out, "%sWarning: %s.\n", start, r->warnings.items[i]);
+    if (option_flag_if_declared(&r->options, "parts"))
+        buf_format(out, "%sWhat exceeds one revision is applied in parts.\n", start);
+    else if (jdoc_get_bool(r->plan, "atomic"))
+        buf_format(out, "%sThe changes are applied atomically.\n", start);
+    else
+        buf_format(out,
+                   "%sThe changes are applied in %lld steps, not atomically: each role, member and "
+                   "quota is one, and all else is one.\n",
+                   start, (long long)jdoc_get_uint(r->plan, "steps", 0));
 }
 
 /* Writes the plan's summary, one sentence per line. Each line begins with `start`. */
 static void write_summary(struct directory_command *r, bool valid, const char *start,
                           struct buf *out)
 {
-    struct totals t = count(r);
-    for (size_t i = 0; i < r->rolling.n && i < DIRECTORY_ERRORS_MAX; i++)
-        buf_format(out, "%sRollout %s.\n", start,
-                   directory_describe_active_rollout(&r->rolling.items[i], &r->scratch));
-    if (!r->changes.n) {
-        if (!r->rolling.n)
-            buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
-        write_warnings(r, start, out);
-        return;
-    }
-    buf_format(out, "%sPlan: %zu to add, %zu to change, %zu to delete.\n", start, t.added,
-               t.changed, t.deleted);
+    const struct jdoc *plan = r->plan, *warnings = directory_plan_list(plan, "warnings");
+    bool changes = directory_plan_list(plan, "changes")->n > 0;
+    write_rollouts(r, start, out);
+    if (changes)
+        buf_format(out, "%sPlan: %lld to add, %lld to change, %lld to delete.\n", start,
+                   (long long)jdoc_get_uint(plan, "added", 0),
+                   (long long)jdoc_get_uint(plan, "changed", 0),
+                   (long long)jdoc_get_uint(plan, "removed", 0));
+    else if (!directory_plan_list(plan, "rollouts")->n)
+        buf_format(out, "%sNo changes: the cluster matches the directory.\n", start);
     if (!valid)
         buf_format(out, "%sTHE CHANGES CANNOT BE APPLIED; see the errors.\n", start);
-    else if (r->steps.n == 1)
-        buf_format(out, "%sThe changes are applied atomically.\n", start);
-    else
-        buf_format(out,
-                   "%sThe changes are applied in %zu steps, not atomically. If a step fails, the "
-                   "earlier ones are undone.\n",
-                   start, r->steps.n);
-    if (valid && r->steps.n > 1 && t.added && t.deleted)
-        buf_format(out, "%sDeletions come after additions, so quotas need room for both.\n", start);
-    write_warnings(r, start, out);
-    if (r->needs_force)
+    else if (changes)
+        write_steps(r, start, out);
+    for (uint32_t i = 0; i < warnings->n; i++)
+        buf_format(out, "%sWarning: %s.\n", start,
+                   terminal_escape_single_line(arena_text(&r->scratch, warnings->items[i].text)));
+    if (jdoc_get_bool(plan, "needs_force"))
         buf_format(out, "%sapply overrides that only with --force.\n", start);
     if (r->forbidden)
         buf_format(out,
                    "%sThe server has not checked the changes: you lack a permission to "
                    "make them.\n",
                    start);
-    else if (r->unchecked)
-        buf_format(out, "%sThe server can check %zu of the changes only when they are applied.\n",
-                   start, r->unchecked);
     if (r->advice)
         buf_format(out, "%s%s.\n", start, r->advice);
 }
@@ -199,15 +198,16 @@ static void print_colored(struct span text)
 
 void directory_print_plan_text(struct directory_command *r, bool valid)
 {
+    const struct jdoc *changes = directory_plan_list(r->plan, "changes");
     struct buf b;
     buf_open(&b, &cli_heap);
-    for (size_t i = 0; i < r->changes.n; i++) {
-        write_change(r, r->changes.items[i], &b);
+    for (uint32_t i = 0; i < changes->n; i++) {
+        write_change(r, &changes->items[i], &b);
         print_colored(buf_all(&b));
         buf_reset(&b);
     }
-    buf_text(&b, r->changes.n ? "\n" : "");
-    write_reaches(&r->reaches, "Reaches", &b);
+    buf_text(&b, changes->n ? "\n" : "");
+    write_reaches(r->plan, "Reaches", &b);
     write_summary(r, valid, "", &b);
     write_bytes(buf_all(&b));
     buf_close(&b);
@@ -224,6 +224,7 @@ static void write_markdown_errors(const struct directory_command *r, struct buf 
  * block early, because any line that starts with a backtick is indented by at least four spaces. */
 void directory_print_plan_markdown(struct directory_command *r, bool valid)
 {
+    const struct jdoc *changes = directory_plan_list(r->plan, "changes");
     struct buf b;
     size_t omitted = 0;
     buf_open(&b, &cli_heap);
@@ -231,12 +232,12 @@ void directory_print_plan_markdown(struct directory_command *r, bool valid)
     write_summary(r, valid, "- ", &b);
     if (!valid)
         write_markdown_errors(r, &b);
-    if (r->changes.n) {
+    if (changes->n) {
         buf_text(&b, "\n```diff\n");
-        write_reaches(&r->reaches, "Reaches", &b);
-        for (size_t i = 0; i < r->changes.n; i++) {
+        write_reaches(r->plan, "Reaches", &b);
+        for (uint32_t i = 0; i < changes->n; i++) {
             size_t len = b.len;
-            write_change(r, r->changes.items[i], &b);
+            write_change(r, &changes->items[i], &b);
             omitted += b.len > MARKDOWN_BYTES_MAX;
             b.len = b.len > MARKDOWN_BYTES_MAX ? len : b.len;
         }
@@ -246,46 +247,6 @@ void directory_print_plan_markdown(struct directory_command *r, bool valid)
         buf_format(&b, "\n**%zu of the changes are not shown.**\n", omitted);
     write_bytes(buf_all(&b));
     buf_close(&b);
-}
-
-static void put_reaches(struct jsonw *w, const struct reaches *list)
-{
-    jsonw_put_array(w, "reaches");
-    for (size_t i = 0; i < list->n; i++) {
-        const struct reach *x = &list->items[i];
-        jsonw_object(w);
-        if (x->guarded) {
-            if (!x->hidden)
-                jsonw_put_text(w, "name", x->guard);
-            jsonw_put_number(w, "approvals", x->approvals);
-            jsonw_put_bool(w, "rollout", x->rollout);
-            jsonw_object_end(w);
-        } else {
-            jsonw_put_text(w, "environment", x->environment);
-            jsonw_put_array(w, "guards");
-        }
-        if (i + 1 == list->n || !x[1].guarded) {
-            jsonw_array_end(w);
-            jsonw_object_end(w);
-        }
-    }
-    jsonw_array_end(w);
-}
-
-static void put_change(struct jsonw *w, const struct planned_change *c, size_t step)
-{
-    jsonw_object(w);
-    jsonw_put_string(w, "kind", c->kind->section);
-    jsonw_put_text(w, "name", c->name);
-    jsonw_put_string(w, "change", !c->before ? "added" : c->after ? "changed" : "removed");
-    if (c->before && utf8_valid(c->before->value))
-        jsonw_put_raw(w, "from", c->before->value);
-    if (c->after)
-        jsonw_put_raw(w, "to", c->after->value);
-    jsonw_put_number(w, "step", (int64_t)step);
-    if (c->reaches.n)
-        put_reaches(w, &c->reaches);
-    jsonw_object_end(w);
 }
 
 static void put_errors(struct jsonw *w, struct span text)
@@ -309,7 +270,7 @@ void directory_print_errors(struct directory_command *r)
         put_errors(&w, r->messages);
         jsonw_object_end(&w);
         buf_u8(&b, '\n');
-    } else if (option_flag(&r->options, "markdown")) {
+    } else if (option_flag_if_declared(&r->options, "markdown")) {
         buf_text(&b, "### confman plan\n\n- NO PLAN COULD BE MADE; see the errors.\n");
         write_markdown_errors(r, &b);
     }
@@ -319,37 +280,13 @@ void directory_print_errors(struct directory_command *r)
 
 void directory_write_plan_json(struct directory_command *r, bool valid, struct jsonw *w)
 {
-    struct totals t = count(r);
     jsonw_put_bool(w, "valid", valid);
     put_errors(w, valid ? SPAN_NONE : r->messages);
-    jsonw_put_array(w, "warnings");
-    for (size_t i = 0; i < r->warnings.n; i++)
-        jsonw_text(w, span_text(r->warnings.items[i]));
-    jsonw_array_end(w);
-    jsonw_put_number(w, "added", (int64_t)t.added);
-    jsonw_put_number(w, "changed", (int64_t)t.changed);
-    jsonw_put_number(w, "removed", (int64_t)t.deleted);
-    jsonw_put_number(w, "steps", (int64_t)r->steps.n);
-    jsonw_put_bool_if_set(w, "needs_force", r->needs_force);
-    jsonw_put_bool_if_set(w, "prune", option_flag(&r->options, "prune"));
-    jsonw_put_bool(w, "atomic", r->steps.n <= 1);
-    jsonw_put_number(w, "unchecked", (int64_t)(r->forbidden ? r->changes.n : r->unchecked));
-    jsonw_put_text(w, "directory_digest", directory_hash_objects(&r->desired, r->arena));
-    jsonw_put_text(w, "cluster_id", r->cluster_id);
-    jsonw_put_text(w, "cluster_digest", directory_hash_objects(&r->current, r->arena));
-    put_reaches(w, &r->reaches);
-    jsonw_put_array(w, "rollouts");
-    for (size_t i = 0; i < r->rolling.n; i++) {
-        jsonw_object(w);
-        jsonw_put_number(w, "id", r->rolling.items[i].rollout);
-        jsonw_put_string(w, "kind", r->rolling.items[i].kind->section);
-        jsonw_put_text(w, "name", r->rolling.items[i].name);
-        jsonw_object_end(w);
+    jsonw_put_number(w, "unchecked", r->forbidden ? directory_plan_list(r->plan, "changes")->n : 0);
+    jsonw_put_text(w, "directory_digest", r->digest);
+    for (const struct jdoc *x = r->plan->items; x < r->plan->items + r->plan->n; x++) {
+        const char *name = arena_text(r->arena, x->name);
+        if (!space_separated_list_contains("no_draft no_rollout recorded", name))
+            jsonw_put_raw(w, name, jdoc_serialize(x, r->arena));
     }
-    jsonw_array_end(w);
-    jsonw_put_array(w, "changes");
-    for (size_t i = 0; i < r->steps.n; i++)
-        for (size_t k = 0; k < r->steps.items[i].n; k++)
-            put_change(w, r->steps.items[i].changes[k], i + 1);
-    jsonw_array_end(w);
 }

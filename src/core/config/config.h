@@ -269,6 +269,8 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
  * satisfy every rule whose name matches it. */
 
 enum { RULES_MAX = 1000 /* maximum number of schemas, and separately of guards */ };
+/* Returns why a schema or guard of this name would protect nothing, or NULL. */
+const char *rule_name_error(struct span name);
 struct span config_build_schema_or_guard_key(enum keys_prefix_id kind, struct span name,
                                              struct arena *arena);
 
@@ -463,6 +465,8 @@ struct change_set {
     struct span if_plan; /* the digest that the request requires, as text; may be empty */
     /* How the changes take effect once they are planned (api/rest/change/way.c). */
     enum { CHANGE_NOW, CHANGE_AS_DRAFT, CHANGE_AS_ROLLOUT } as;
+    /* The draft that CHANGE_AS_DRAFT creates or edits, without its title. May be NULL. */
+    const struct draft_request *proposal;
     struct span title; /* the title of that draft; if empty, one is made from `verb` */
     const char *verb;  /* such as "Roll back"; NULL for a list of changes */
     bool is_planned;   /* `list` has the final types and flag definitions, which must not change */
@@ -471,6 +475,7 @@ struct change_set {
      * empty. */
     bool partial;
     bool gathers; /* The set may exceed TXN_CHANGES_MAX, or cover many keys. */
+    bool is_wide; /* It reads too many keys for a compare of each, so it counts as large. */
     bool large;   /* It does, and must be planned in steps. */
     /* Has planned the set in steps, or is NULL. Its result replaces a call of `plan`. */
     struct change_planner *planner;
@@ -485,6 +490,9 @@ struct change_set {
      * next call. Errors: ERR_COMPACTED, ERR_REVISION_FUTURE, and those of authorization. */
     enum err (*plan)(struct change_set *c, const struct kv *kv, struct arena *arena);
     struct change_window window;
+    /* Adds the server's own records to the validated transaction, which ends with the put of the
+     * fence key. May be NULL. */
+    void (*extend)(struct change_set *c, struct kv_txn *txn, struct arena *arena);
     /* The keys that a rollback covers: all keys under the prefixes in `scopes`, and the individual
      * keys in `keys`. */
     struct span *scopes;
@@ -538,6 +546,8 @@ struct change_outcome {
 };
 
 void change_set_init(struct change_set *c, struct arena *arena);
+struct change *change_set_add_item(struct change_set *c, struct arena *arena);
+void change_set_sort_by_key(struct change_set *c, struct arena *arena);
 struct change *change_set_find(const struct change_set *sorted, struct span key); /* or NULL */
 /* Returns the index of the first item that has this key or a later one. */
 size_t change_set_seek(const struct change_set *sorted, struct span key);

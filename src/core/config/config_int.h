@@ -86,8 +86,6 @@ extern const struct guard guard_none;
  * returns false. */
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
                 void (*tell)(void *context, struct span pointer, const char *why), void *context);
-/* Returns why a schema or guard of this name would protect nothing, or NULL. */
-const char *rule_name_error(struct span name);
 bool guard_applies_to(const struct guard *g, struct span environment);
 
 /* Counts the configs that a transaction deletes, per guard and environment. */
@@ -285,8 +283,6 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
 
 /* ---- change.c ---- */
 
-struct change *change_set_add_item(struct change_set *c, struct arena *arena);
-void change_set_sort_by_key(struct change_set *c, struct arena *arena);
 /* True if this write ends the key's active rollout. A write does so if it switches a flag off, has
  * now=true or is a rollback. Such a write must not be skipped even if it equals the stored value,
  * because some clients have the rollout's value instead. Validation decides whether the caller is

@@ -75,6 +75,14 @@ static bool is_fence_compare(const struct request *r, const struct kv_compare *c
            keys_access_rule_applies_to_key(c->key, KEYS_WHO_VERBS, UINT32_MAX);
 }
 
+/* The server adds the record of a directory to the change that applies it. It has checked the
+ * permission for each entry (core/config/change/directory.h). */
+static bool is_directory_record(const struct machine *m, const struct request *r, struct span key)
+{
+    return !r->plain && span_starts(key, keys_prefix(KEYS_DIRECTORY)) && machine_puts_fence(r) &&
+           machine_supports(m, FEATURE_0_5);
+}
+
 /* The verbs put and delete include propose, but their grants hold no permission on the keys of
  * drafts. The draft API decides which drafts the user can see and change. */
 static bool may_use_drafts(const struct machine *m, const struct request *r, struct span key,
@@ -219,6 +227,8 @@ static enum err permit_put_op(const struct machine *m, const struct request *r,
 {
     if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_put(p) && !r->plain && machine_puts_fence(r))
         return login(m, r);
+    if (is_directory_record(m, r, p->key))
+        return login(m, r);
     enum err e =
         is_reserved(m, p->key, SPAN_NONE) ? admin(m, r) : may(m, r, VERB_PUT, p->key, SPAN_NONE);
     if (e == ERR_OK && p->lease) /* it will be deleted with the lease */
@@ -233,6 +243,8 @@ static enum err permit_put_op(const struct machine *m, const struct request *r,
 static enum err permit_delete_op(const struct machine *m, const struct request *r,
                                  const struct kv_delete *d)
 {
+    if (!d->range_end.len && is_directory_record(m, r, d->key))
+        return login(m, r);
     enum err e = is_reserved(m, d->key, d->range_end)
                      ? admin(m, r)
                      : may(m, r, VERB_DELETE, d->key, d->range_end);
@@ -276,6 +288,8 @@ static bool open_to_all(const struct machine *m, const struct request *r,
     if (c->target != KV_IF_MOD)
         return false;
     if (m->level >= MACHINE_LEVEL_GUARDS && is_fence_compare(r, c))
+        return true;
+    if (is_directory_record(m, r, c->key))
         return true;
     if (!c->range_end.len && of_seal(c))
         return !r->plain;

@@ -91,6 +91,8 @@ inline void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
     call_pop_work_items_of_ended_call(call);
+    if (call->nest)
+        call->nest->gone(call);
     if (call->standing_place)
         unmark_long_lived(call);
     login_on_call_end(call);
@@ -375,23 +377,38 @@ static const struct http_answer *note_rest_refusal(struct call *call, const stru
     return rest_add_works_as(rest, call->node->machine.kv, a, dry_run, &call->arena);
 }
 
+/* Returns the response with all that the pipeline adds to a handler's. */
+static const struct http_answer *complete_answer(struct call *call, const struct http_answer *a,
+                                                 struct http_answer *unknown)
+{
+    /* The version may have been changed by this very request, whose response was lost. */
+    if (a->status == 412 && call->rest && call->rest->home_was_silent) {
+        encode_problem(call, ERR_HOME_SILENT, NULL, unknown);
+        a = unknown;
+    }
+    if (call->rest)
+        a = rest_convert_to_paged_response(call->rest, a, &call->arena);
+    if (a->status < 400 || (call->nest && call->nest->relays))
+        return a;
+    call_count_refusal(call, error_of(a));
+    call_audit_refusal(call, error_of(a));
+    a = call_name_missing_grant(call, a);
+    return call->rest ? note_rest_refusal(call, a) : a;
+}
+
 void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     struct http_answer refusal, unknown;
-    /* The version may have been changed by this very request, whose response was lost. */
-    if (a->status == 412 && call->rest && call->rest->home_was_silent) {
-        encode_problem(call, ERR_HOME_SILENT, NULL, &unknown);
-        a = &unknown;
-    }
-    if (call->rest)
-        a = rest_convert_to_paged_response(call->rest, a, &call->arena);
+    a = complete_answer(call, a, &unknown);
     bool succeeded = a->status < 400;
-    if (!succeeded) {
-        call_count_refusal(call, error_of(a));
-        call_audit_refusal(call, error_of(a));
-        a = call_name_missing_grant(call, a);
-        a = call->rest ? note_rest_refusal(call, a) : a;
+    if (call->nest && call->nest->answered) {
+        struct http_answer copy = *a;
+        copy.body = arena_copy(&call->arena, a->body);
+        call_pop_work_items_of_ended_call(call);
+        auth_stop_reconciling(call);
+        call->nest->answered(call, &copy);
+        return;
     }
     if (call_mcp(call))
         a = call_wrap_as_mcp_result(call, a);

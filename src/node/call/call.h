@@ -87,6 +87,7 @@ struct call {
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
+    struct call_nest *nest;   /* NULL unless the handler makes requests of its own */
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */
     bool admitted;            /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */
@@ -283,6 +284,16 @@ void call_accept_rest(struct call *call, const struct http_request *r);
 void call_handle_mcp_request(struct call *call, const struct http_request *r);
 /* Parses call->http into call->rest, and starts the route's handler. */
 void call_dispatch_rest(struct call *call);
+/* Lets a handler take the steps of its work through other routes, with all their checks. Such a
+ * step replaces call->rest, and its response goes to the handler instead of the client. */
+struct call_nest {
+    /* Set while a step runs. When it is called, the step's work items are gone. */
+    void (*answered)(struct call *call, const struct http_answer *a);
+    void (*gone)(struct call *call); /* The call has ended. */
+    bool relays; /* The handler's refusal is that of a step, which is already complete. */
+};
+/* Starts such a step in this region. The handler must have no work item on the call. */
+void call_dispatch_nested_rest(struct call *call, const struct http_request *r, bool dry_run);
 void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */
 void call_answer_rest(struct call *call, const struct reply *reply);
 /* Checks the caller's permissions for call->rest->request. Returns false if the call has been

@@ -134,7 +134,7 @@ static void open_net(struct node *n)
         .http1 = { .head_bytes_max = REQUEST_HEAD_BYTES_MAX,
                    .headers_max = REQUEST_HEADERS_MAX,
                    .body_bytes_max = s->body_bytes_max },
-        .large = { .path = REST_LARGE_PATH,
+        .large = { .takes = rest_takes_large_body,
                    .body_bytes_max = REST_LARGE_BYTES_MAX,
                    .used_max = s->queue_bytes_max },
         .message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES,

@@ -157,7 +157,7 @@ struct caller {
     bool ticket;        /* authenticated by a signed URL parameter (ticket.h) */
     /* Whether a page of another origin makes the call, and if it only evaluates flags. */
     enum { PAGE_NONE, PAGE_EVALUATES, PAGE_OTHER } page;
-    bool informed;      /* the issuer's userinfo endpoint has been queried */
+    bool informed; /* the issuer's userinfo endpoint has been queried */
     /* A credential may be checked several times, but each metric counts it once per call. */
     bool token_refusal_counted, key_refusal_counted, oidc_refusal_counted;
     bool long_lived; /* The call is a stream or a waiting request (call_expect_wait). */
@@ -374,6 +374,8 @@ enum reconcile_mode {
 bool auth_start_reconciling(struct call *call, const struct auth_goal *goal,
                             enum reconcile_mode mode, void (*done)(struct call *call, enum err e),
                             enum err *e);
+/* Abandons the call's change of a user or role, if it has one. */
+void auth_stop_reconciling(struct call *call);
 /* Handles the reply to the command that auth_start_reconciling proposed. */
 void auth_reconcile_on_reply(struct call *call, const struct reply *reply);
 /* True if the call is proposing a change to a user or role, and has more to write afterwards. */

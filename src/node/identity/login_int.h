@@ -103,15 +103,12 @@ struct identity {
     int64_t clients_sweep_revision, clients_swept_revision;
     struct token_sweep token_sweep;
     struct revision_age revision_ages[REVISION_AGES];
-    int64_t keep_signouts_ms;  /* see may_forget_signout */
-    bool keeps_revocations;    /* see revocations_keep_expired */
-    bool has_disabled_users;   /* Some user is or was disabled. */
-    uint64_t group_changes;    /* see oidc_follow_groups */
-    int64_t expiry_scan_ms;    /* when oidc_expire_roles scans next */
+    int64_t keep_signouts_ms; /* see may_forget_signout */
+    bool keeps_revocations;   /* see revocations_keep_expired */
+    bool has_disabled_users;  /* Some user is or was disabled. */
+    uint64_t group_changes;   /* see oidc_follow_groups */
+    int64_t expiry_scan_ms;   /* when oidc_expire_roles scans next */
 };
-
-/* Abandons the call's change of a user or role, if it has one. */
-void auth_stop_reconciling(struct call *call);
 
 /* Initializes authentication from the server's parameters. On failure, returns false and writes the
  * reason to why (KEY_WHY_MAX bytes). */

@@ -38,7 +38,7 @@ struct large {
 struct larges {
     VEC(struct large *) items;
     struct worker *worker;
-    size_t turn;
+    size_t turn, borrowers;
 };
 
 void large_close(struct large *x)
@@ -98,6 +98,20 @@ static void on_parsed(struct job *job)
                          x->detail ? arena_text(&x->call->arena, span_text(x->detail)) : NULL);
     else if (is_alive)
         begin_planning(x);
+}
+
+struct worker *large_borrow_worker(struct node *n)
+{
+    struct larges *all = n->state.larges;
+    if (all->borrowers == LARGE_MAX)
+        return NULL;
+    all->borrowers++;
+    return all->worker;
+}
+
+void large_return_worker(struct node *n)
+{
+    n->state.larges->borrowers--;
 }
 
 /* ---- planning ---- */

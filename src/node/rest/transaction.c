@@ -82,6 +82,8 @@ static void validate_and_commit(struct call_request *request)
         return;
     if (fenced && !machine_puts_fence(r))
         config_txn_add_fence(&r->txn, &call->arena);
+    if (c->extend)
+        c->extend(call->rest->change, &r->txn, &call->arena);
     if (!takes_turn_first(request))
         call_commit(request, r);
 }

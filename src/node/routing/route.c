@@ -117,7 +117,9 @@ static bool has_written_part(const struct call *call)
 static int64_t forward_timeout_ms(const struct call *call)
 {
     const struct change_set *c = change_of(call);
-    return c && (c->gathers || c->draft) ? FORWARD_LONG_MS : FORWARD_MS;
+    bool is_directory =
+        call->rest && (call->rest->route == ROUTE_APPLY || call->rest->route == ROUTE_STATE);
+    return is_directory || (c && (c->gathers || c->draft)) ? FORWARD_LONG_MS : FORWARD_MS;
 }
 
 static void on_home_response(struct routing_call_state *x);

@@ -50,6 +50,7 @@ static const struct rest_handler
     on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },
     on_databases   = { .start = databases_handle_rest },
+    on_apply       = { .start = apply_handle_rest },
     on_directories = { .start = directories_handle_rest },
     on_document    = { .start = document_handle_rest_download },
     on_figures     = { .start = time_series_handle_rest },

@@ -231,7 +231,7 @@ static bool see_header(struct http1 *h, const struct http_header *header, struct
 
 static bool is_large(const struct http1 *h)
 {
-    return h->limits.large && span_is(h->request.path, h->limits.large->path);
+    return h->limits.large && h->limits.large->takes(h->request.path);
 }
 
 static size_t body_max(const struct http1 *h)

@@ -23,9 +23,9 @@ struct http1_limits {
     size_t body_bytes_max;
     const struct http1_large *large; /* NULL: there are no others */
 };
-/* Larger bodies, to one path alone, while memory is there for them. */
+/* Larger bodies, to some paths alone, while memory is there for them. */
 struct http1_large {
-    const char *path;
+    bool (*takes)(struct span path);
     size_t body_bytes_max;
     const size_t *used; /* memory, with what has come of them; ERR_OVERLOADED beyond */
     size_t used_max;

@@ -147,14 +147,16 @@ static void become_rollout(struct rest_call *call, struct change_set *c, struct 
     call->rollout->start = (struct rollout_start){ .set = c, .body = &default_plan };
 }
 
-static void become_draft(struct rest_call *call, struct change_set *c, struct span title,
-                         struct arena *arena)
+static void become_draft(struct rest_call *call, struct change_set *c,
+                         const struct change_set *planned, struct arena *arena)
 {
-    call->route = ROUTE_DRAFTS;
+    call->route = planned->proposal && planned->proposal->id ? ROUTE_DRAFT : ROUTE_DRAFTS;
     call->consent.as_draft = c->dry_run; /* A dry run then reports the approvals that it needs. */
     c->draft = ARENA_NEW(arena, struct draft_request);
     c->draft->verb = DRAFT_PROPOSE;
-    c->draft->title = title.len ? title : make_title(call, c, arena);
+    if (planned->proposal)
+        *c->draft = *planned->proposal;
+    c->draft->title = planned->title.len ? planned->title : make_title(call, c, arena);
 }
 
 enum err change_convert_request(struct rest_call *call, struct arena *arena, const char **detail)
@@ -192,7 +194,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     /* What only a rollback may do does not hold when the draft is published. */
     call->consent.accepted = call->consent.restores_all = call->consent.as_draft = false;
     if (planned->as == CHANGE_AS_DRAFT)
-        become_draft(call, c, planned->title, arena);
+        become_draft(call, c, planned, arena);
     else
         become_rollout(call, c, arena);
     call->flag_switch = NULL;

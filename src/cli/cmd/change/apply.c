@@ -107,8 +107,6 @@ bool cli_is_directory(const char *path)
 static int apply_path(const struct options *o, struct arena *arena)
 {
     static const char *const for_directory[] = { "plan", "commit" };
-    if (cli_is_directory(o->args[0]) && option_flag(o, "parts"))
-        return cli_error(EXIT_USAGE, "apply: a directory is one change, so --parts needs a file");
     if (cli_is_directory(o->args[0]))
         return option_given(o, "environment")
                    ? cli_error(EXIT_USAGE, "apply: the files of a directory name their "
@@ -170,9 +168,9 @@ const struct cli_command apply_command = {
     .text = "apply the changes in a JSON or YAML file as one transaction, like POST /v1/txn. The "
             "file can change configs, flags, schemas, references to secrets, and service "
             "instances. With "
-            "DIR, make the cluster match that directory (docs/configs/directory.md). If a step "
-            "fails, the earlier steps are undone. The exit status is 5 if a step could not be "
-            "undone",
+            "DIR, make the cluster match that directory (docs/configs/directory.md), in one "
+            "revision apart from roles, members and quotas. The exit status is 5 if some of those "
+            "remain, or if the outcome is unknown; repeating the command is safe",
     .example = "confman apply release-7.json --change-log 'release 7' --dry-run",
     .verbs = apply_verbs,
 };
@@ -180,7 +178,7 @@ const struct cli_command apply_command = {
 static const struct cli_verb plan_verbs[] = {
     { "DIR", VERB_READS, directory_run_plan_command,
       .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm, &opt_force,
-                   &opt_prune },
+                   &opt_prune, &opt_parts },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };

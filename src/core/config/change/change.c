@@ -522,7 +522,7 @@ static size_t count_fitting(const struct change_set *c, size_t max)
 bool change_set_exceeds_one_txn(const struct change_set *c)
 {
     size_t schemas = 0;
-    if (count_fitting(c, change_set_txn_changes_max(c)) < c->n)
+    if ((c->is_wide && c->n) || count_fitting(c, change_set_txn_changes_max(c)) < c->n)
         return true;
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         schemas += !x->deletes && span_starts(x->key, keys_prefix(KEYS_SCHEMA));

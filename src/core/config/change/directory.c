@@ -4,6 +4,7 @@
 #include "base/crc.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/text.h"
 #include "core/config/change/share.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
@@ -41,9 +42,24 @@ static void add_entry(struct buf *b, struct entry e)
     buf_whole(b, e.since_ms);
 }
 
+const char *directory_name_error(struct span name)
+{
+    bool good = name.len && name.len <= DIRECTORY_NAME_MAX && utf8_valid(name);
+    for (size_t i = 0; i < name.len; i++)
+        good = good && name.data[i] >= 0x20 && name.data[i] != 0x7f;
+    return good ? NULL : "a directory's name has 1 to 400 bytes of text";
+}
+
+/* No name starts with a control character, so the list of records leaves the stamps out. */
+static struct span stamp_key(const struct directory_request *q, struct arena *arena)
+{
+    return ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), SPAN("\1"), q->name);
+}
+
 static struct kv_range_result list(const struct kv *kv, enum keys_prefix_id id, struct arena *arena)
 {
-    struct kv_range all = { .key = keys_prefix(id), .range_end = keys_prefix_end(id) };
+    struct kv_range all = { .key = ARENA_JOIN(arena, keys_prefix(id), SPAN(" ")),
+                            .range_end = keys_prefix_end(id) };
     struct kv_range_result found;
     CHECK(kv_range(kv, &all, arena, &found) == ERR_OK);
     return found;
@@ -54,23 +70,9 @@ static struct span name_of(const struct kv_version *record)
     return span_from(kv_key(record), keys_prefix(KEYS_DIRECTORY).len);
 }
 
-static struct change_set defined_objects(const struct directory_request *q, struct arena *arena)
+static struct span origin_of(const struct directory_request *q)
 {
-    struct change_set all = { .n = 0 };
-    for (uint32_t i = 0; i < q->objects->n; i++)
-        if (!span_starts(q->objects->items[i].text, SPAN(DIRECTORY_ORIGIN)))
-            change_set_add_item(&all, arena)->key =
-                ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
-    change_set_sort_by_key(&all, arena);
-    return all;
-}
-
-static struct span origin_of(const struct directory_request *q, struct arena *arena)
-{
-    for (uint32_t i = 0; q->objects && i < q->objects->n; i++)
-        if (span_starts(q->objects->items[i].text, SPAN(DIRECTORY_ORIGIN)))
-            return ARENA_JOIN(arena, KEYS_RESERVED, q->objects->items[i].text);
-    return ORIGIN_NONE;
+    return q->origin.len ? q->origin : ORIGIN_NONE;
 }
 
 static int64_t checksum_of(const struct change *x)
@@ -99,16 +101,12 @@ static enum project_role_kind role_for(const struct config_callbacks *world, str
                                     : PROJECT_ROLE_KINDS;
 }
 
-static bool may_see(const struct config_callbacks *world, struct span key)
-{
-    return config_caller_may_read(world, key) || role_for(world, key) != PROJECT_ROLE_KINDS;
-}
-
 /* ---- conflicts ---- */
 
 struct finding {
     struct entry own;
     struct span manager;
+    bool is_stamped;
     int64_t rollout; /* It was rolled back since the last apply. */
 };
 
@@ -151,8 +149,8 @@ static bool went_back(const struct change *x, const struct kv_version **history,
     return history[0]->tombstone && is_value(history[n - 1], *x);
 }
 
-static void write_conflicts(struct jsonw *w, const struct change *x, const struct finding *f,
-                            const struct kv *kv, struct arena *arena)
+static void add_conflict(struct directory_conflicts *out, const struct change *x,
+                         const struct finding *f, const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *history[VERSIONS_SEARCHED];
     size_t n = kv_versions(kv, x->key, 0, history, VERSIONS_SEARCHED);
@@ -177,35 +175,77 @@ static void write_conflicts(struct jsonw *w, const struct change *x, const struc
     } else {
         return;
     }
-    jsonw_object(w);
-    jsonw_put_text(w, "object", span_from(x->key, KEYS_RESERVED.len));
-    jsonw_put_string(w, "reason", reason);
-    jsonw_put_string(w, "detail", detail);
-    jsonw_put_bool(w, "needs_force", true);
-    jsonw_object_end(w);
+    out->items[out->n++] = (struct directory_conflict){ x->key, reason, detail };
 }
+
+/* Replaces the record's entries by what the stamp says, where that is newer. */
+static void read_stamp(const struct directory_request *q, const struct kv *kv, struct finding *all,
+                       struct arena *arena)
+{
+    const struct kv_version *stamp = kv_get(kv, stamp_key(q, arena), 0), *then;
+    const struct change_set *c = &q->changes;
+    struct entry e;
+    for (size_t i = 0; stamp && i < c->n; i++) {
+        struct entry *own = &all[i].own;
+        all[i].is_stamped = own->key.len && own->since_ms <= kv_updated_ms(stamp);
+        if (all[i].is_stamped &&
+            kv_get_from_retained_history(kv, own->key, stamp->mod_revision, &then) == ERR_OK)
+            *own = (struct entry){ own->key, rollout_value_checksum(then), kv_updated_ms(stamp) };
+    }
+    for (struct span rest = as_change(stamp).value; next_entry(&rest, &e);) {
+        const struct change *x = change_set_find(c, e.key);
+        if (x && all[x - c->items].is_stamped)
+            all[x - c->items].own = e;
+    }
+}
+
+struct directory_conflicts directory_find_conflicts(struct directory_request *q,
+                                                    const struct kv *kv, struct arena *arena)
+{
+    struct change_set *c = &q->changes;
+    struct directory_conflicts out = { ARENA_ARRAY(arena, struct directory_conflict, c->n + 1), 0 };
+    struct finding *all = ARENA_ARRAY(arena, struct finding, c->n + 1);
+    struct kv_range_result records = list(kv, KEYS_DIRECTORY, arena);
+    struct entry e;
+    change_set_sort_by_key(c, arena);
+    for (size_t i = 0; i < records.n && c->n; i++)
+        for (struct span rest = kv_value(records.items[i]); next_entry(&rest, &e);) {
+            const struct change *x = change_set_find(c, e.key);
+            if (x && span_equal(name_of(records.items[i]), q->name))
+                all[x - c->items].own = e;
+            else if (x)
+                all[x - c->items].manager = name_of(records.items[i]);
+        }
+    read_stamp(q, kv, all, arena);
+    find_rollouts(c, kv, all, arena);
+    for (size_t i = 0; i < c->n; i++)
+        if (!span_starts(c->items[i].key, keys_prefix(KEYS_ENV)))
+            add_conflict(&out, &c->items[i], &all[i], kv, arena);
+    return out;
+}
+
+/* ---- drafts ---- */
 
 /* A name with a final slash is only that of a folder. Unrelated directories can share it, so their
  * objects have to tell them apart. */
-static bool is_own_draft(const struct directory_request *q, const struct change_set *defined,
-                         const struct draft *d, struct arena *arena)
+static bool is_own_draft(const struct directory_request *q, const struct draft *d,
+                         struct arena *arena)
 {
     struct change_set proposed = { .world = q->changes.world };
     if (q->name.data[q->name.len - 1] != '/')
         return true;
     draft_parse_changes(&proposed, d, arena);
     for (size_t i = 0; i < proposed.n; i++)
-        if (change_set_find(defined, proposed.items[i].key) ||
+        if (change_set_find(&q->defined, proposed.items[i].key) ||
             change_set_find(&q->changes, proposed.items[i].key))
             return true;
     return false;
 }
 
-static void write_open_draft(struct jsonw *w, const struct directory_request *q,
-                             const struct kv *kv, struct span user, struct arena *arena)
+bool directory_find_open_draft(const struct directory_request *q, const struct kv *kv,
+                               struct span user, struct arena *arena, struct draft *out)
 {
     struct kv_range_result all = list(kv, KEYS_DRAFT, arena);
-    struct change_set defined = defined_objects(q, arena);
     struct buf b;
     struct jsonw start = { .out = &b };
     buf_open(&b, arena->alloc);
@@ -214,78 +254,50 @@ static void write_open_draft(struct jsonw *w, const struct directory_request *q,
     struct span mark = arena_take(arena, &b);
     for (size_t i = all.n; i-- > 0;) {
         const struct kv_version *v = all.items[i];
-        struct draft d;
-        uint64_t steps = 0;
         int64_t id;
-        if (!span_starts(kv_value(v), mark) || !span_equal(kv_author(kv, v), user) ||
-            !number_read(span_from(kv_key(v), keys_prefix(KEYS_DRAFT).len), &id) ||
-            !draft_find(kv, id, arena, &d) || !is_own_draft(q, &defined, &d, arena))
-            continue;
-        if (d.state > DRAFT_SCHEDULED)
-            return;
-        jsonw_put_object(w, "draft");
-        jsonw_put_number(w, "id", id);
-        jsonw_put_number(w, "revision", v->mod_revision);
-        jsonw_put_bool(w, "same", !jdoc_compare(d.changes, q->changes.list, &steps, UINT64_MAX));
-        jsonw_object_end(w);
-        return;
+        if (span_starts(kv_value(v), mark) && span_equal(kv_author(kv, v), user) &&
+            number_read(span_from(kv_key(v), keys_prefix(KEYS_DRAFT).len), &id) &&
+            draft_find(kv, id, arena, out) && is_own_draft(q, out, arena))
+            return out->state <= DRAFT_SCHEDULED;
     }
+    return false;
 }
 
-/* Says for each absent object whether the directory has applied it. */
-static void write_applied(struct jsonw *w, const struct directory_request *q, const struct kv *kv,
-                          struct arena *arena)
+bool directory_draft_is_current(const struct directory_request *q, const struct kv *kv,
+                                const struct draft *d, struct arena *arena)
+{
+    struct change_set proposed = { .world = q->changes.world };
+    draft_parse_changes(&proposed, d, arena);
+    for (size_t i = 0; i < proposed.n; i++) {
+        const struct change *x = &proposed.items[i], *wanted = change_set_find(&q->changes, x->key);
+        if (!wanted || wanted->deletes != x->deletes || wanted->type != x->type ||
+            !span_equal(wanted->value, x->value) || draft_base_key_was_modified(d, i, kv, x))
+            return false;
+    }
+    return proposed.n == q->changes.n;
+}
+
+/* ---- recording ---- */
+
+struct change_set directory_list_applied(const struct directory_request *q, const struct kv *kv,
+                                         struct arena *arena)
 {
     const struct kv_version *record =
         kv_get(kv, ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name), 0);
     struct change_set own = { .n = 0 };
     struct entry e;
     struct span origin = ORIGIN_NONE;
-    for (struct span rest = as_change(record).value; next_entry(&rest, &e);) {
-        change_set_add_item(&own, arena)->key = e.key;
-        origin = is_origin(e.key) ? e.key : origin;
+    for (struct span rest = arena_copy(arena, as_change(record).value); next_entry(&rest, &e);) {
+        if (is_origin(e.key))
+            origin = e.key;
+        else
+            change_set_add_item(&own, arena)->key = e.key;
     }
-    if (!span_equal(origin, origin_of(q, arena)))
+    if (!span_equal(origin, origin_of(q)))
         own.n = 0;
     change_set_sort_by_key(&own, arena);
-    jsonw_put_array(w, "applied");
-    for (uint32_t i = 0; i < q->absent->n; i++) {
-        struct span key = ARENA_JOIN(arena, KEYS_RESERVED, q->absent->items[i].text);
-        jsonw_bool(w, change_set_find(&own, key) && may_see(q->changes.world, key));
-    }
-    jsonw_array_end(w);
+    return own;
 }
-
-void directory_write_check(struct jsonw *w, struct directory_request *q, const struct kv *kv,
-                           struct span user, struct arena *arena)
-{
-    struct change_set *c = &q->changes;
-    struct finding *all = ARENA_ARRAY(arena, struct finding, c->n + 1);
-    struct kv_range_result records = list(kv, KEYS_DIRECTORY, arena);
-    struct entry e;
-    change_set_sort_by_key(c, arena);
-    for (size_t i = 0; i < records.n; i++)
-        for (struct span rest = kv_value(records.items[i]); next_entry(&rest, &e);) {
-            const struct change *x = change_set_find(c, e.key);
-            if (x && span_equal(name_of(records.items[i]), q->name))
-                all[x - c->items].own = e;
-            else if (x)
-                all[x - c->items].manager = name_of(records.items[i]);
-        }
-    find_rollouts(c, kv, all, arena);
-    jsonw_put_array(w, "conflicts");
-    for (size_t i = 0; i < c->n; i++)
-        if (!span_starts(c->items[i].key, keys_prefix(KEYS_ENV)))
-            write_conflicts(w, &c->items[i], &all[i], kv, arena);
-    jsonw_array_end(w);
-    jsonw_put_number(w, "checked_ms", c->now_ms);
-    if (q->absent)
-        write_applied(w, q, kv, arena);
-    if (q->objects && !q->absent)
-        write_open_draft(w, q, kv, user, arena);
-}
-
-/* ---- recording ---- */
 
 struct recorder {
     const struct directory_request *q;
@@ -308,6 +320,9 @@ static bool may_change(const struct recorder *r, struct span key, bool proposing
 /* The entry of an untouched object stays the same, so that an idle apply writes nothing. */
 static struct entry renew(struct recorder *r, struct entry e)
 {
+    r->renewed++;
+    if (r->q->is_stamped)
+        return e;
     const struct kv_version *v = kv_get(r->kv, e.key, 0);
     const struct change *pending = change_set_find(&r->q->changes, e.key);
     int64_t checksum = pending ? checksum_of(pending) : rollout_value_checksum(v);
@@ -316,7 +331,6 @@ static struct entry renew(struct recorder *r, struct entry e)
                          ? r->q->checked_ms
                          : r->q->changes.now_ms;
     e.checksum = checksum;
-    r->renewed++;
     return e;
 }
 
@@ -332,10 +346,9 @@ static void add_new_entries(struct recorder *r, struct buf *b)
 }
 
 /* A record that keeps entries of another export belongs to neither. */
-static struct span next_origin(const struct recorder *r, struct span stored, bool has_leftovers,
-                               struct arena *arena)
+static struct span next_origin(const struct recorder *r, struct span stored, bool has_leftovers)
 {
-    struct span own = origin_of(r->q, arena);
+    struct span own = origin_of(r->q);
     if (!r->renewed || span_equal(own, stored))
         return stored;
     return has_leftovers ? ORIGIN_MIXED : own;
@@ -359,13 +372,14 @@ static struct span rewrite(struct recorder *r, struct span rest, bool own, struc
         if (leaves && may_change(r, e.key, own && !kv_get(r->kv, e.key, 0)))
             continue;
         has_leftovers |= leaves;
-        add_entry(&b, own && !leaves && may_change(r, e.key, true) ? renew(r, e) : e);
+        bool renews = own && !leaves && !(r->q->is_stamped && r->renewed);
+        add_entry(&b, renews && may_change(r, e.key, true) ? renew(r, e) : e);
         if (x)
             x->there = true;
     }
     if (own) {
         add_new_entries(r, &b);
-        origin = next_origin(r, origin, has_leftovers, arena);
+        origin = next_origin(r, origin, has_leftovers);
     }
     if (b.len && !span_equal(origin, ORIGIN_NONE))
         add_entry(&b, (struct entry){ .key = origin });
@@ -377,19 +391,42 @@ static bool is_full(const struct recorder *r, size_t others, size_t bytes, struc
 {
     return bytes > DIRECTORIES_BYTES_MAX || others >= DIRECTORIES_MAX ||
            (others && fair_share_is_reached(r->q->changes.world, r->kv, keys_prefix(KEYS_DIRECTORY),
-                                            DIRECTORIES_MAX, arena));
+                                            DIRECTORIES_MAX * (r->q->is_stamped ? 2 : 1), arena));
+}
+
+/* Returns the number of operations, 0 or 1. `has_record` says whether the record will exist. */
+static size_t plan_stamp(const struct recorder *r, bool has_record, struct arena *arena,
+                         struct kv_op *out)
+{
+    const struct directory_request *q = r->q;
+    struct span key = stamp_key(q, arena);
+    const struct kv_version *old = kv_get(r->kv, key, 0);
+    struct buf b;
+    *out = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
+    if (!has_record || !q->is_stamped || !r->renewed)
+        return old && !has_record;
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < q->changes.n; i++)
+        add_entry(&b, (struct entry){ q->changes.items[i].key, checksum_of(&q->changes.items[i]),
+                                      q->checked_ms });
+    *out = (struct kv_op){ .type = KV_OP_PUT, .put = { key, arena_take(arena, &b) } };
+    return !old || old->mod_revision < q->newest_revision ||
+           !kv_value(old).len != !out->put.value.len;
 }
 
 enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
                                struct arena *arena, struct kv_txn *out, const char **detail)
 {
-    struct recorder r = { .q = q, .kv = kv, .defined = defined_objects(q, arena) };
+    struct recorder r = { .q = q, .kv = kv, .defined = q->defined };
     struct kv_range_result all = list(kv, KEYS_DIRECTORY, arena);
     struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_DIRECTORY), q->name);
     const struct kv_version *own = kv_get(kv, key, 0);
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, all.n + 1);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, all.n + 2);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, all.n + 2);
     size_t n = 0, bytes = 0;
+    bool has_record = false;
+    for (size_t i = 0; i < r.defined.n; i++)
+        r.defined.items[i].there = false;
     change_set_sort_by_key(&q->changes, arena);
     /* The directory's own record comes last, because it gets only what no other one keeps. */
     for (size_t i = 0; i <= all.n; i++) {
@@ -399,6 +436,7 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
         struct span old = as_change(v).value, now = rewrite(&r, old, i == all.n, arena);
         struct span at = v ? arena_copy(arena, kv_key(v)) : key;
         bytes += now.len;
+        has_record = now.len > 0;
         if (span_equal(old, now))
             continue;
         compares[n] = mod_revision_equals(at, v ? v->mod_revision : 0);
@@ -406,9 +444,10 @@ enum err directory_plan_record(struct directory_request *q, const struct kv *kv,
                            : (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = at } };
     }
     compares[n] = config_prefix_unchanged(kv, KEYS_DIRECTORY);
-    *out = (struct kv_txn){
-        .compares = compares, .n_compares = n + 1, .success = ops, .n_success = n
-    };
+    *out = (struct kv_txn){ .compares = compares,
+                            .n_compares = n + 1,
+                            .success = ops,
+                            .n_success = n + plan_stamp(&r, has_record, arena, ops + n) };
     *detail = "permission denied: this needs write on the directory's objects";
     if (r.defined.n && !r.renewed && !n)
         return ERR_PERMISSION_DENIED;

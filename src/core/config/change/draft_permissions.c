@@ -10,6 +10,7 @@
  *   do not, if they may approve a guarded value that it affects. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/segments.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
@@ -154,12 +155,13 @@ static bool may_propose_schema(const struct change_set *c, struct span as, struc
     struct span root = keys_prefix(KEYS_SCHEMA);
     struct arena arena;
     bool may = false;
-    if (!span_starts(key, root) || !c->list || !c->world->machine)
+    if (!span_starts(key, root) || !c->world->machine)
         return false;
     arena_open(&arena, c->world->machine->alloc);
-    for (uint32_t i = 0; i < c->list->n && i < TXN_CHANGES_MAX && !may; i++) {
-        struct span named = jdoc_get_text(&c->list->items[i], "environment");
-        struct span environment = named.len ? named : c->environment;
+    for (size_t i = 0; i < (c->list ? c->list->n : c->n) && i < TXN_CHANGES_MAX && !may; i++) {
+        struct span named = c->list ? jdoc_get_text(&c->list->items[i], "environment")
+                                    : change_subject_of(c->items[i].key).environment;
+        struct span environment = named.len ? named : c->list ? c->environment : SPAN("default");
         struct change config = { .key = config_build_store_key(&arena, environment,
                                                                span_from(key, root.len)) };
         struct change_set one = { .world = c->world, .items = &config, .n = 1 };

@@ -402,7 +402,7 @@ static void merge(struct change_planner *p)
 {
     struct work_done *w = &p->w;
     struct change_set *c = p->c;
-    struct change_set all = { .log = c->log };
+    struct change_set all = { .log = c->log, .is_wide = c->is_wide };
     struct arena arena;
     arena_open(&arena, p->alloc);
     all.items = arena_alloc(&arena, (w->n + 1) * sizeof(*all.items));

@@ -15,11 +15,11 @@ struct net_stream *call_on_h2_stream_open(struct net_conn *c)
     return call->stream = &call->own_stream;
 }
 
-/* Buffers data beyond the normal body limit. As over HTTP/1.1, only an import may be that large. */
+/* Buffers data beyond the normal body limit. As over HTTP/1.1, only a few routes may be that large. */
 static void buffer_large_body(struct call *call, struct span data)
 {
     const struct serve *s = call->node->state.serve;
-    if (!span_is(call->http.path, REST_LARGE_PATH) ||
+    if (!rest_takes_large_body(call->http.path) ||
         call->body.len + data.len > REST_LARGE_BYTES_MAX)
         call_reject_oversized(call, &call->http);
     else if (net_memory_used_bytes(s->net) > s->queue_bytes_max)

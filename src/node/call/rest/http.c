@@ -274,7 +274,7 @@ static void open_api(struct call *call, const struct http_request *r)
         r = stripped;
     }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
-        !span_is(r->path, REST_LARGE_PATH)) {
+        !rest_takes_large_body(r->path)) {
         call_reject_oversized(call, r);
         return;
     }
@@ -532,6 +532,20 @@ void call_dispatch_rest(struct call *call)
         refuse_rest(call, e, detail);
     else if (!call_answer_unchecked_dry_run(call, NULL) &&
              !call->node->subsystems.hooks->regions->rest(call, rest_parsed))
+        rest_parsed(call);
+}
+
+void call_dispatch_nested_rest(struct call *call, const struct http_request *r, bool dry_run)
+{
+    const char *detail = NULL;
+    call->http = *r;
+    call->waiter.dry_run = dry_run;
+    audit_begin_attempt(call);
+    enum err e = parse_rest(call, &detail);
+    call_prepare_rest(call);
+    if (e != ERR_OK)
+        refuse_rest(call, e, detail);
+    else
         rest_parsed(call);
 }
 

@@ -6,13 +6,12 @@
  * followed by the permissions that fit no grant. */
 #include <stdlib.h>
 #include "api/rest/access/access.h"
-#include "base/text.h"
-#include "cli/directory/directory_int.h"
+#include "api/rest/directory/directory_int.h"
 
 struct permissions {
-    struct auth_permission items[REST_GRANTS_MAX];
+    struct auth_permission *items;
     /* granted[i] is true once a grant that gives exactly the permission items[i] was found. */
-    bool granted[REST_GRANTS_MAX];
+    bool *granted;
     size_t n;
 };
 
@@ -32,8 +31,7 @@ static const struct place {
 static const struct auth_goal *expand(struct span role, struct arena *arena,
                                       struct directory_error *defect)
 {
-    const struct rest_call *call =
-        directory_validate_put_request_locally("/v1/roles/r", role, arena, defect);
+    const struct rest_call *call = directory_parse_put("/v1/roles/r", role, arena, defect);
     return call ? &call->access->goal : NULL;
 }
 
@@ -59,12 +57,12 @@ static ptrdiff_t find_including(const struct permissions *all, const struct auth
  * - It adds something: some permission that it gives is an exact match for one of the role's, and
  *   no earlier grant has matched that one.
  * all->granted records which of the role's permissions have been matched, and is updated here. */
-static bool use_grant(struct permissions *all, struct span grant)
+static bool use_grant(struct permissions *all, struct span grant, struct alloc *alloc)
 {
     struct directory_error defect = { 0 };
     struct arena arena;
     bool is_new = false;
-    arena_open(&arena, &cli_heap);
+    arena_open(&arena, alloc);
     const struct auth_goal *g =
         expand(ARENA_JOIN(&arena, SPAN("{\"grants\":["), grant, SPAN("]}")), &arena, &defect);
     bool held = g != NULL;
@@ -85,18 +83,19 @@ static bool use_grant(struct permissions *all, struct span grant)
 static void write_grant(struct jsonw *w, struct permissions *all, const struct place *place,
                         struct span rest, struct arena *arena)
 {
-    struct span name, prefix = directory_split_env_and_name(KIND(CONFIG), rest, &name);
+    struct span name, prefix = directory_split_name(KIND(CONFIG), rest, &name);
     struct buf b;
     struct jsonw head = { .out = &b };
     size_t n = 0;
-    buf_open(&b, &cli_heap);
+    buf_open(&b, arena->alloc);
     jsonw_object(&head);
     jsonw_put_text(&head, place->field, name);
     jsonw_put_text(&head, "prefix", prefix);
     jsonw_put_array(&head, "verbs");
     struct span start = arena_copy(arena, buf_all(&b));
     for (const char *const *verb = place->verbs; *verb; verb++) {
-        if (!use_grant(all, ARENA_JOIN(arena, start, SPAN("\""), span_text(*verb), SPAN("\"]}"))))
+        if (!use_grant(all, ARENA_JOIN(arena, start, SPAN("\""), span_text(*verb), SPAN("\"]}")),
+                       arena->alloc))
             continue;
         jsonw_text(&head, span_text(*verb));
         n++;
@@ -149,13 +148,19 @@ static void put_list_if_set(struct jsonw *w, const char *field, struct buf *item
     buf_close(items);
 }
 
-static struct span write_role(struct permissions *all, struct arena *arena)
+struct span directory_encode_role(struct auth_permissions given, struct arena *arena)
 {
+    struct permissions *all = ARENA_NEW(arena, struct permissions);
+    all->items = ARENA_ARRAY(arena, struct auth_permission, given.n + 1);
+    all->granted = ARENA_ARRAY(arena, bool, given.n + 1);
+    for (; all->n < given.n; all->n++)
+        all->items[all->n] = given.items[all->n];
+    directory_sort_array(all->items, all->n, sizeof(*all->items), compare_ranges, arena);
     struct buf role, grants, others;
     struct jsonw w = { .out = &role }, grant = { .out = &grants }, other = { .out = &others };
-    buf_open(&role, &cli_heap);
-    buf_open(&grants, &cli_heap);
-    buf_open(&others, &cli_heap);
+    buf_open(&role, arena->alloc);
+    buf_open(&grants, arena->alloc);
+    buf_open(&others, arena->alloc);
     for (size_t i = 0; i < all->n; i++)
         for (const struct place *p = places; p < places + sizeof(places) / sizeof(*places); p++)
             if (span_starts(all->items[i].key, span_text(p->keys)))
@@ -193,8 +198,8 @@ static void locate_defect(const struct jdoc *role, struct arena *arena,
     }
 }
 
-struct span directory_parse_role_to_canonical_json(const struct jdoc *value, struct arena *arena,
-                                                   struct directory_error *error)
+struct span directory_normalize_role(const struct jdoc *value, struct arena *arena,
+                                     struct directory_error *error)
 {
     if (value->type == JDOC_NULL)
         return SPAN("{}");
@@ -203,9 +208,6 @@ struct span directory_parse_role_to_canonical_json(const struct jdoc *value, str
         locate_defect(value, arena, error);
         return SPAN_NONE;
     }
-    struct permissions *all = ARENA_NEW(arena, struct permissions);
-    for (; all->n < goal->n_permissions; all->n++)
-        all->items[all->n] = goal->permissions[all->n];
-    qsort(all->items, all->n, sizeof(*all->items), compare_ranges);
-    return write_role(all, arena);
+    return directory_encode_role(
+        (struct auth_permissions){ goal->permissions, goal->n_permissions }, arena);
 }
