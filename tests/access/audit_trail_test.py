@@ -24,7 +24,7 @@ viewer draft approve ID > shop-viewer was refused: approve draft N: config shop/
 approver draft approve ID > shop-approver approved draft N: config shop/workers in prod
 ci draft publish ID > published draft N: config shop/workers in prod, proposed by shop-developer, \
 approved by shop-approver
-developer import many.json {DEV} > imported 300 configs below shop/ in dev, as batch N
+developer import many.json {DEV} > imported 300 configs below shop/ in dev
 developer promote k1 --from dev --to staging --project shop > promoted config shop/k1 in staging
 developer rollback 1 k1 {DEV} > shop-developer rolled back config shop/k1 in dev
 developer config set k2 7 {DEV} --rollout > started rollout N: config shop/k2 in dev

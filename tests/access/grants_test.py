@@ -134,17 +134,6 @@ class GrantScopeTest(unittest.TestCase):
         self.assertEqual([create(user) for user in ("many", "many", "few", "root")],
                          [200, 429, 200, 200])
 
-    def test_one_user_gets_half_of_the_batches(self):
-        def start(user):
-            return ask(self.node.endpoint, "POST", "/v1/import?format=json&environment=" + user,
-                       {"k%d" % i: 1 for i in range(200)}, user=user)[0]
-        self.node.add_environments("many", "few", rest=self.node.rest.using(user="root:pw"))
-        self.raw_puts("few", [])
-        self.raw_puts("many", [("confman/batch/head/%010d" % i, '{"state":"storing"}')
-                               for i in range(1, 33)])
-        self.assertEqual(start("many"), 429)
-        self.assertIn(start("few"), (200, 202))
-
     def test_a_new_consul_node_needs_its_own_permission(self):
         entry = {"Node": "db-7", "Address": "127.0.0.1", "Service": {"Service": "web"}}
 

@@ -13,7 +13,6 @@ import pytest
 from lib.fleet import QUICK, SECONDS, ask
 from lib.machines import Site
 from lib.node import Node, confman_bin, confman_only, wait_until
-from lib.pipelined import pipelined
 from lib.seal import write_private
 from lib.sink_targets import cli
 from lib.vault_servers import Client, Confman
@@ -262,19 +261,18 @@ class AccountLimitsTest(unittest.TestCase):
         wait_until(lambda: self.call("GET", path)["state"] == "done", SECONDS, "its end")
 
     @pytest.mark.check
-    def test_the_batch_of_a_disabled_account(self):
+    def test_the_large_import_of_a_disabled_account(self):
         account = self.account("loader")
         values = {f"k{n}": n for n in range(10000)}
-        (_, started), disabled = pipelined(
+        (status, _), disabled = pipelined(
             self.node,
-            ("POST", "/v1/import?format=json&prefix=b/&wait=false", values,
+            ("POST", "/v1/import?format=json&prefix=b/", values,
              {"authorization": account["authorization"]}),
             ("PUT", "/v1/service-accounts/loader", {"roles": ["dev"], "disabled": True},
              self.login("root")))
         self.assertEqual(disabled[0], 200, disabled)
-        path = "batches/%d" % started["id"]
-        wait_until(lambda: self.call("GET", path)["state"] != "running", SECONDS, "the batch ends")
-        self.assertEqual(self.call("GET", path)["state"], "stopped")
+        self.assertIn(status, (401, 403))
+        self.assertEqual(self.call("GET", "config?prefix=b/")["items"], [])
 
     def test_one_user_gets_half_of_the_imports(self):
         links = []

@@ -86,13 +86,12 @@ class ChangeExecutionTest(DiscoveryTest):
                               for r in revisions], [400, 400, 200])
 
     def test_an_undo_needs_read_permission(self):
-        self.must("POST", "/v1/import?format=json", {f"k{i}": i for i in range(130)})
-        batch = {"batch": self.must("GET", "/v1/batches")["items"][0]["id"]}
+        done = self.must("POST", "/v1/import?format=json", {f"k{i}": i for i in range(130)})
+        batch = {"batch": done["batch"]}
         self.must("PUT", "/v1/config/k1", {"value": 4711})
         self.enable_auth()
         ann = self.add_reader("ann")
         self.assertEqual(self.call("POST", "/v1/rollback", batch, ann)[0], 403)
-        self.assertNotIn("next_before", self.must("GET", "/v1/batches?limit=1", token=ann))
         for right, status in ("write", 403), ("readwrite", 200):
             self.must("PUT", "/v1/roles/ann",
                       {"permissions": [{"right": right, "prefix": "confman/config/"}]})
@@ -179,11 +178,9 @@ class ChangeExecutionTest(DiscoveryTest):
 @confman_only
 def test_a_small_undo_keeps_a_concurrent_write():
     with races.server() as member:
-        races.http(member, "POST", "import?format=json&change_log=x",
-                   {f"k{i}": i for i in range(70)})
-        batch = {"batch": races.http(member, "GET", "batches")["items"][0]["id"]}
+        done = races.http(member, "POST", "import?format=json", {f"k{i}": i for i in range(70)})
         assert races.race(member, ("PUT", "config/k1", {"value": 4711}),
-                          ("POST", "rollback", batch)) == [200, 409]
+                          ("POST", "rollback", {"undo": done["revision"]})) == [200, 409]
         assert races.http(member, "GET", "config/k1")["value"] == 4711
 
 

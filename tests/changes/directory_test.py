@@ -437,7 +437,7 @@ class Plans(DirectoryTest):
         self.plan(status=0)
 
     def test_a_rollback_of_everything_restores_an_undeclared_parent(self):
-        for others in (0, 130):  # The second rollback is a batch.
+        for others in (0, 130):  # The second rollback is large.
             self.leave_undeclared("base", "prod")
             before = self.export("before%d" % others)
             revision = self.node.rest.get("status")["revision"]

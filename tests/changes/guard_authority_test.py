@@ -220,22 +220,17 @@ class GuardAuthorityTest(unittest.TestCase):
         self.assertEqual(retries(), before)
 
     def test_an_import_races_a_new_parent(self):
-        def ended():
-            return self.call(user, "GET", path)["state"] in ("done", "stopped")
-
         self.define_in_prod()
         user = self.owner(self.other)
         flags = dict({f"f{i}": OFF for i in range(2000)}, last=NEEDS_FLAG)
-        path = "/v1/batches/%d" % self.call(
-            user, "POST", "/v1/import?format=flags&force=true&wait=false&environment=" + self.other,
-            {"flags": flags})["id"]
-        status = ask(self.node.endpoint, "PUT", "/v1/environments/" + self.other,
-                     {"parent": self.prod}, user=user)[0]
-        wait_until(ended, SECONDS, "the batch ends")
-        batch = self.call(user, "GET", path)
-        self.assertIn((status, batch["state"]), ((200, "stopped"), (403, "done")))
-        if status == 200:
-            self.assertIn("read in environment " + self.prod, batch["why"])
+        client = self.node.rest.using(user=user + ":pw")
+        sent = client.send("POST", "import?format=flags&force=true&environment=" + self.other,
+                           {"flags": flags})
+        parent = client.ask("PUT", "environments/" + self.other, {"parent": self.prod})
+        imported = sent.read()
+        self.assertIn((parent.status, imported.status), ((200, 403), (403, 200)))
+        if parent.status == 200:
+            self.assertIn("read in environment " + self.prod, imported.text)
 
     def test_a_staged_flag_counts_as_stored(self):
         self.define_in_prod()

@@ -298,8 +298,6 @@ class PathsTest(Base):
             self.call("PUT", "/v1/guards/ending", {"flags": True, "approvals": 1})
             self.call("POST", path, body)
             self.until("/v1/rollouts/%d" % rollout["id"], lambda r: r["state"] == "undone")
-            self.until("/v1/batches", lambda r: all(
-                b["state"] == "done" for b in r["items"] if b.get("environment") == "ending"))
             self.call("DELETE", "/v1/guards/ending")
 
     def test_a_kill_switch_cannot_fall_back_to_on(self):
@@ -483,28 +481,20 @@ class PathsTest(Base):
                      "/v1/audit"):
             self.assertNotIn("confman/fence", json.dumps(self.call("GET", path)), path)
 
-    def run_batch(self, query, meanwhile):
-        """Gives a finished import one more step, which changes z after `meanwhile` has run."""
+    def import_after(self, meanwhile, query=""):
+        """Returns the response to a large import that changes z after `meanwhile` has run."""
         self.put("z", "ok")
         self.put("user", "${%sz}" % self.p, "prod")
-        self.call("POST", f"/v1/import?format=json&prefix={self.p}{query}",
-                  {"k%d" % i: 1 for i in range(130)})
-        number = self.call("GET", "/v1/batches")["items"][0]["id"]
-        path, head = "/v1/batches/%d" % number, "batch/head/%010d" % number
         meanwhile()
-        key = f"confman/config/default/{self.p}z"
-        [stored] = self.call("POST", "/v3/kv/range", {"key": b64("confman/" + head)})["kvs"]
-        running = dict(json.loads(base64.b64decode(stored["value"])), state="running")
-        self.put_raw([("batch/open/%010d/000099" % number, f"\1\1\0{len(key):c}{key}\10too long"),
-                      (head, json.dumps(running))])
-        return self.until(path, lambda b: b["state"] != "running")
+        values = dict({"k%d" % i: 1 for i in range(130)}, z="too long")
+        return self.node.rest.using(user=self.user and self.user + ":pw").ask(
+            "POST", f"import?format=json&prefix={self.p}{query}", values)
 
-    def test_batch_meets_a_new_rollout_guard(self):
-        batch = self.run_batch("", lambda: self.guard("z", rollout=True))
-        self.assertIn("rollout", batch["why"])
-        self.assertEqual(self.value("z"), "ok")
+    def test_a_large_import_meets_a_rollout_guard(self):
+        answer = self.import_after(lambda: self.guard("z", rollout=True))
+        self.assertEqual((answer.json["code"], self.value("z")), ("guard_rollout", "ok"))
 
-    def test_batch_meets_a_running_rollout(self):
+    def test_a_large_import_meets_a_running_rollout(self):
         program = Program([self.node.endpoint], "prod", "shop; instance=1")
         self.addCleanup(program.close)
 
@@ -513,17 +503,16 @@ class PathsTest(Base):
             changes = [{"key": self.p + "url", "value": "${%sz}" % self.p}]
             started = self.call("POST", "/v1/rollouts?environment=prod", {"changes": changes})
             self.addCleanup(self.call, "POST", "/v1/rollouts/%d:abort" % started["id"], {})
-        self.assertIn("is delivering", self.run_batch("", roll_out)["why"])
+        self.assertIn("is delivering", self.import_after(roll_out).text)
 
-    def test_batch_with_now_passes_a_rollout_guard(self):
-        batch = self.run_batch("&now=true", lambda: self.guard("z", rollout=True))
-        self.assertEqual(batch["state"], "done")
+    def test_a_large_import_with_now_passes_a_rollout_guard(self):
+        answer = self.import_after(lambda: self.guard("z", rollout=True), "&now=true")
+        self.assertEqual((answer.status, self.value("z")), (200, "too long"))
 
-    def test_batch_meets_a_schema_of_a_dependent(self):
-        batch = self.run_batch(
-            "", lambda: self.call("PUT", f"/v1/schemas/{self.p}user", {"maxLength": 3}))
-        self.assertIn("schema", batch["why"])
-        self.assertEqual(self.value("user"), "ok")
+    def test_a_large_import_meets_a_schema_of_a_dependent(self):
+        answer = self.import_after(
+            lambda: self.call("PUT", f"/v1/schemas/{self.p}user", {"maxLength": 3}))
+        self.assertEqual((answer.json["code"], self.value("z")), ("schema_violated", "ok"))
 
 
 @pytest.mark.check

@@ -419,7 +419,7 @@ class ReachTest(CommandTest):
         self.assertIn("now=true", str(self.expect(409, "PUT", "/v1/environments/prod", NO_PARENT)))
         self.cli("environment", "set", "prod", "--parent", "", "--now")
 
-    def test_batches_count_what_the_environment_loses(self):
+    def test_large_changes_count_what_the_environment_loses(self):
         path = "/v1/import?format=json&prefix=db/&replace=true"
         self.guard("db/", max_deleted_percent=20)
         self.expect(200, "POST", path, {f"k{i}": i for i in range(300)})

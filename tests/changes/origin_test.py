@@ -1,4 +1,4 @@
-"""History and timeline name a change's draft and people, and show a batch as one event."""
+"""History and timeline name a change's draft and people, and show a large change as one event."""
 from lib.node import confman_only
 from lib.projects import ProjectTest
 
@@ -55,13 +55,11 @@ class OriginTest(ProjectTest):
     def test_a_large_import_is_one_event(self):
         self.root.set_config("big/before", 1)
         values = {"k%04d" % i: i for i in range(6000)}     # more than the timeline keeps
-        batch = self.root.post("import?format=json&prefix=big/", values)["batch"]
+        revision = self.root.post("import?format=json&prefix=big/", values)["revision"]
         self.root.set_config("big/after", 1)
 
         after, event, before = self.timeline("prefix=big/")
-        first = self.root.get("config/big/k0000")["revision"]
-        self.assertEqual((event["batch"], event["batch_kind"], event["revision"]),
-                         (batch, "import", first))
+        self.assertEqual(event["revision"], revision)
         self.assertEqual(len(event["changes"]) + event["more"], 6000)
         pages, cursor = [], ""
         for _ in range(3):
@@ -71,9 +69,8 @@ class OriginTest(ProjectTest):
         self.assertEqual(pages, [after, event, before])
 
         part, = self.timeline("prefix=big/k5999")
-        version = self.root.get("config/big/k5999")["revision"]
-        self.assertEqual([c["revision"] for c in part["changes"]], [version])
+        self.assertEqual((len(part["changes"]), part.get("more")), (1, None))
         screen = self.node.cli.on_terminal("timeline", "big/k", user="root:pw").splitlines()
-        self.assertRegex(screen[1], "import of 6000 changes, such as config default/big/k0000")
-        self.assertEqual([x.strip() for x in screen[2:]], ["undo: confman batch undo %d" % batch])
+        self.assertRegex(screen[1], "6000 changes, such as config default/big/k0000")
+        self.assertEqual([x.strip() for x in screen[2:]], [f"undo: confman undo {revision} big/k"])
         self.assertEqual(self.root.post("rollback", event["undo"])["changed"], 6000)

@@ -116,13 +116,13 @@ class Promote(ProjectTest):
         self.assertIn("50 (inherited from default) → 200", seen)
         self.assertIn("Promote command-line/workers and 1 more in prod", seen)
 
-    def test_batch(self):
+    def test_a_large_promotion(self):
         for environment, count in (("default", 1500), ("staging", 5000)):
             self.root.post("import?format=json&prefix=batch/&environment=" + environment,
                            {"k%d" % i: i for i in range(count)})
         listed = self.dev.post("promote", self.body())
         self.assertEqual((listed["changed"], listed["unchanged"]), (3500, 1500))
         done = self.dev.post("promote", self.body(""))
-        self.assertEqual(self.dev.get("batches/%d" % done["batch"])["kind"], "promote")
+        self.assertEqual(done["changed"], 3500)
         self.set("staging", k7=0)
         self.assertEqual(self.changes(self.dev.post("promote", self.body(""))), dict(k7="added"))

@@ -36,7 +36,7 @@ class UndoTest(Base):
             revision = self.dev.post(self.path + "&replace=true&force=true&confirm=true",
                                      values("new", count))["revision"]
             self.set("later", count)
-            plan = self.dev.post("rollback?dry_run=true", dict(undo=revision))
+            plan = self.dev.post("rollback?dry_run=true&confirm=true", dict(undo=revision))
             self.assertEqual((plan["changed"], len(self.configs())), (count + 1, count + 1))
             done = self.dev.post("rollback?confirm=true", dict(undo=revision, change_log="oops"))
             self.assertEqual(done["revision"], plan["revision"] + 1)
@@ -66,7 +66,7 @@ class UndoTest(Base):
         changes: list[dict[str, Any]] = [
             dict(key=self.prefix + "a", value=1),
             dict(kind="flag", key=name + ".new", value=FLAG),
-            dict(kind="segment", key=name + ".beta", users=["ann"], op="update"),
+            dict(kind="segment", key=name + ".beta", value={"==": [1, 1]}),
             dict(kind="environment", key="sandbox", value=dict(parent="default")),
             dict(kind="schema", key=self.prefix + "a", value=dict(type="number"))]
         revision = self.root.post("txn?" + DEV, changes)["revision"]
@@ -103,6 +103,23 @@ class UndoTest(Base):
             for stranger in self.shop.rest["owner"], self.team.rest["viewer"]:
                 answer = stranger.expect(403, "POST", "rollback", undo)
                 self.assertNotIn("a 0", answer.text)
+
+    def test_the_command_line_keeps_long_numbers(self) -> None:
+        number = "1234567890123456789012.50"
+        revision = self.dev.post(self.path, b'{"a": %s}' % number.encode())["revision"]
+        for more in [], ["--output", "json"]:
+            self.assertIn(number, self.node.cli.must(
+                "undo", str(revision), "--dry-run", "--confirm", *more, user="root:pw"))
+
+    def test_a_rollout_that_would_override_it(self) -> None:
+        flag = dict(kind="flag", key=self.team.name + ".f")
+        old = [dict(flag, value=dict(FLAG, defaultVariant="off"))]
+        revisions = [self.dev.post("txn?" + DEV, changes)["revision"]
+                     for changes in (old, [dict(flag, value=FLAG)], old)]
+        self.dev.post("rollouts?" + DEV, dict(changes=[dict(flag, value=FLAG)],
+                                              waves=[dict(percent=50)], bake_s=3600))
+        self.refused(409, "rollout_under_way", self.dev, "POST", "rollback",
+                     dict(undo=revisions[1]))
 
     def test_bad_requests(self) -> None:
         revision = self.set("a", 1)

@@ -17,7 +17,7 @@ from lib.web import curl
 # The path of each list that has several items in the samples, and its array without page_size.
 LISTS = dict(
     CONFIG_LIST=("config?prefix=shop/", "items"), KEYS=("keys?", "items"),
-    HISTORY=("history/shop/timeout?", "items"), BATCHES=("batches?", "items"),
+    HISTORY=("history/shop/timeout?", "items"),
     DRAFTS=("drafts?", "items"), ROLLOUTS=("rollouts?", "items"),
     TIMELINE=("timeline?prefix=shop/", "items"), AUDIT=("audit?prefix=jobs/", "items"),
     SEARCH=("search?q=shop/", "items"),
@@ -31,7 +31,7 @@ LISTS = dict(
     SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
              ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens",
-             DATABASES="databases", ROTATIONS="rotations")
+             DATABASES="databases", ROTATIONS="rotations", BATCHES="batches")
 SECONDS = 60
 LIST = "/v1/config?environment=prod&prefix=shop/&resolve=true"
 MANY = 1100

@@ -125,13 +125,13 @@ class TimelineTest(ServerTest):
         curl(self.node.url + "/v1/config/--prefix", "-X", "PUT", "-d", '{"value": 1}')
         out = self.node.cli.must("timeline", "--limit", "1")
         self.assertIn("default/--prefix created", out)
-        self.assertNotIn("undo:", out)
+        self.assertRegex(out, r"undo: confman undo \d+\n")
 
-    def test_advice_for_undoing_a_large_change(self):
+    def test_the_undo_of_a_large_change(self):
         prefix = self.name("large")
         changes = [{"key": "%s/%d" % (prefix, i), "value": 1} for i in range(21)]
         done = curl(self.node.url + "/v1/txn", "-d", json.dumps({"changes": changes}))
-        self.assertIn("back to revision %d" % (json.loads(done.body)["revision"] - 1),
+        self.assertIn("undo: confman undo %d %s" % (json.loads(done.body)["revision"], prefix),
                       self.node.cli.must("timeline", prefix))
 
     def test_command(self):

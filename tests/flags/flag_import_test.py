@@ -160,8 +160,8 @@ class FlagImportTest(ServerTest):
         self.assertIn("/state", said)
         for name in ("f228", "f229"):
             self.assertIn(name + " is left out", said)
-        batch = re.search(r"228 flags written as batch (\d+): confman batch undo", said).group(1)
-        undone = subprocess.run([confman_bin(), "batch", "undo", batch, "--endpoint",
+        revision = re.search(r"228 flags written in 1 transaction, revision (\d+)", said).group(1)
+        undone = subprocess.run([confman_bin(), "undo", revision, "--endpoint",
                                  self.node.endpoint], capture_output=True, text=True, check=True)
         self.assertIn("changed: 228, ", undone.stdout)
         self.assertEqual(self.flag("list").count("\n"), 1)

@@ -27,7 +27,7 @@ RECORDS = ("draft/", "draft/", "draft-due/", "service/", "session/", "rollout", 
 PLAN = dict(waves=[{}], bake_s=3600)
 DRAFTS = ("confman/draft/", "confman/draft-due/")
 DRAFTS_MAX = 5
-BATCH_CHANGES = 61      # With a change log, this is more than one transaction takes.
+LARGE_CHANGES = 61      # With a change log, this is planned as a large change.
 WEIGHTS = {}
 
 
@@ -353,24 +353,23 @@ class Steps:
             values if kind == "config" else dict(flags=values))
 
     @operation(0.4)
-    def batch(self):
+    def large_import(self):
         item = self.item("config")
-        intent = Intent(self.user("put", [item]), records=("confman/batch/",))
+        intent = Intent(self.user("put", [item]))
         filler = item.name + "-"
-        values = {f"{filler}{n}": "x" for n in range(BATCH_CHANGES)}
+        values = {f"{filler}{n}": "x" for n in range(LARGE_CHANGES)}
         answer = self.http(intent, "POST", "/v1/import" + query(
             format="json", environment=item.scope, change_log="many"),
             values | {item.name: self.value(intent.user, item)})
         if answer.ok:
             intent.user = self.user("delete", [item])
-            self.http(intent, "POST", "/v1/rollback", dict(batch=answer.json["batch"]))
+            self.http(intent, "POST", "/v1/rollback", dict(undo=answer.json["revision"]))
             self.etcd(self.root, "DeleteRange", prefix_range(key_of(item) + "-"))
 
     @operation(3)
     def rollback(self):
         item = self.item()
         intent = self.intent("put", [item])
-        intent.records = ("confman/batch/",)
         scope = self.pick((dict(key=item.name), dict(prefix=""), dict(prefix=item.name[:4])))
         scope = dict(scope, kind=item.kind, environment=item.scope)
         self.http(intent, "POST", "/v1/rollback" + self.options(intent), dict(
@@ -527,7 +526,7 @@ class Steps:
         """Lets other requests and approvals happen, then completes or aborts the rollout."""
         for _ in range(self.pick((0, 0, 3))):
             self.step(without=("rollout", "linking_rollout", "nested_rollout", "change_guard",
-                               "older_draft", "draft", "batch"))
+                               "older_draft", "draft", "large_import"))
         self.world.staged, approvers = {}, set()
         for _ in range(self.pick((0, 1, 3, 4, 5))):
             user = self.user("approve", items)

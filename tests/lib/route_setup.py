@@ -74,7 +74,7 @@ def create_resources(client, mounts=MOUNTS):
         client.root("PUT", "/v1/catalog/register", dict(
             Node=words["t"] + "-host", Address="10.0.0.%d" % words["a"],
             Service=dict(Service=words["t"], Port=80, Tags=["blue"], Meta=dict(a="b"))), "consul")
-    client.root("POST", "/v1/import?format=json&environment=many",     # large enough for a batch
+    client.root("POST", "/v1/import?format=json&environment=many",     # a large change
                 {"k%d" % i: HIDDEN for i in range(121)})
     client.root("POST", "/v1/mesh/init", {})
     for path in mounts:

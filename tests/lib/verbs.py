@@ -104,6 +104,7 @@ draft delete {draft}
 import configs.json
 import spring spring
 export
+undo 2
 batch list
 batch show 1
 batch resume 1

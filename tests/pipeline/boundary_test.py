@@ -99,7 +99,7 @@ class LimitsTest(BoundaryCase):
                                                       "change_log": "\\" * 1000}))
         self.limit(1000, lambda n: ("POST", "/v1/txn", {"changes": changes(1, "c"),
                                                         "change_log": '"' * n}))
-        for n in 120, 121:      # one transaction, and a batch
+        for n in 120, 121:      # a small change, and a large one
             draft = self.accepted("POST", "/v1/drafts", {"changes": changes(n, "d%d" % n)})
             self.accepted("POST", "/v1/drafts/%s:publish" % draft.json["id"])
         self.read_lists()

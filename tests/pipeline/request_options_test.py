@@ -251,9 +251,8 @@ class WriteOptions(unittest.TestCase):
         self.rest(404, "GET", "config/edited")
 
     def test_undo_of_a_batch_in_another_environment(self):
-        self.rest(200, "POST", "import?format=json&environment=bulk",
-                  {f"k{i}": i for i in range(200)})
-        body = dict(batch=self.rest(200, "GET", "batches")["items"][0]["id"])
+        body = dict(batch=self.rest(200, "POST", "import?format=json&environment=bulk",
+                                    {f"k{i}": i for i in range(200)})["batch"])
         for other in "default", "bul":
             self.rest(400, "POST", "rollback?force=true&environment=" + other, body)
         for query in "dry_run=true", "environment=bulk":

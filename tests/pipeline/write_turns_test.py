@@ -174,7 +174,7 @@ def test_an_import_notices_another_that_only_deletes(cluster: Cluster) -> None:
     assert exported(cluster, "cut/") in files
 
 
-def test_a_batch_starts_despite_steady_writers(cluster: Cluster) -> None:
+def test_a_large_import_commits_despite_steady_writers(cluster: Cluster) -> None:
     def other_import(member: Member) -> None:
         assert import_at(member, "prefix=other/", {"k": str(next(serial))}).read().status == 200
 

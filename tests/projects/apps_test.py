@@ -282,7 +282,7 @@ class HashTest(ProjectTest):
         developer.put("flags/shop.put?environment=dev", dict(percentage=10))
         developer.post("txn", [change("shop.txn")])
         self.shop.publish(change("shop.draft", "prod"))
-        for count in (1, 130):  # The second import is a batch.
+        for count in (1, 130):  # The second import is large.
             flags = {"shop.i%d-%d" % (count, i): dict(percentage=10) for i in range(count)}
             for _ in range(2):
                 developer.post("import?format=flags&environment=dev", dict(flags=flags))

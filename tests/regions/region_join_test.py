@@ -9,7 +9,7 @@ from http.client import HTTPSConnection
 
 import pytest
 
-from lib.machines import Site
+from lib.machines import Machine, Site
 from lib.node import confman_only, wait_until
 from lib.regions import Federation
 
@@ -123,7 +123,7 @@ class RegionsByToken(unittest.TestCase):
         eu.init()
         eu.start()
 
-        def import_batch(value: str) -> None:
+        def import_many(value: str) -> None:
             path = os.path.join(site.folder, "configs.json")
             with open(path, "w", encoding="utf-8") as file:
                 json.dump({f"k{i}": value for i in range(130)}, file)
@@ -131,7 +131,7 @@ class RegionsByToken(unittest.TestCase):
 
         for value in "good", "bad":
             eu.root("config", "set", "one", value)
-            import_batch(value)
+            import_many(value)
             eu.root("secret", "put", "one", "v=" + value)
         eu.root("flag", "set", "one", '{"enabled": true}')
 
@@ -143,13 +143,24 @@ class RegionsByToken(unittest.TestCase):
         us.join(eu.token("--region", "us", "--this-region", "eu"))
         us.start()
         self.assertEqual(histories(), before)
-        self.assertIn("to a time", eu.root("batch", "undo", "2", status=1).stderr)
 
-        import_batch("later")
+        def undo_of_newest_import(member: Machine) -> list[str]:
+            shown = member.root("timeline", "many/").stdout
+            return shown.split("undo: confman ")[1].splitlines()[0].split()
+
+        at_home = undo_of_newest_import(eu)
+        self.assertIn("changed: 130", eu.root(*at_home, "--dry-run").stdout)
+        self.assertIn("its own revisions", us.root(*at_home, status=1).stderr)
+        import_many("later")
+        wait_until(lambda: us.root("config", "get", "many/k0").stdout == "later\n", WAIT_S,
+                   "us has the import")
+        self.assertIn("changed: 130", us.root(*undo_of_newest_import(us)).stdout)
+        self.assertEqual(eu.root("config", "get", "many/k0").stdout, "bad\n")
+
         eu.root("region", "home", "confman/", "us")
         wait_until(lambda: succeeds(us, "config", "set", "one", "us"), WAIT_S, "us is the home")
-        self.assertIn("to a time", us.root("batch", "undo", "2", "--force", status=1).stderr)
-        self.assertIn("changed: 130", us.root("batch", "undo", "3").stdout)
+        self.assertIn("changed: 130", eu.root(*undo_of_newest_import(eu)).stdout)
+        self.assertEqual(us.root("config", "get", "many/k0").stdout, "later\n")
 
     def test_a_former_home_rolls_back_to_a_revision_from_before_the_join(self) -> None:
         both = self.enterContext(Federation(eu=1, us=1))

@@ -359,6 +359,9 @@ class TwoHomes(unittest.TestCase):
         self.ap.cli("draft", "publish", str(new["id"]))
         for rollout in rollouts:
             self.ap.cli("rollout", "abort", str(rollout["id"]))
+        self.assertEqual(self.ap.ask("POST", "rollback", dict(batch=batches[0]["batch"])).status,
+                         404)
+        self.assertEqual(self.ap.get("batches/%d" % batches[1]["batch"])["changed"], 200)
         self.ap.do("POST", "rollback", dict(batch=batches[1]["batch"]))
         self.assertEqual([self.us.ask("GET", "config/%s0" % r.name).status for r in homes],
                          [200, 404])

@@ -155,7 +155,7 @@ def test_a_late_write_counts_from_its_arrival(two: Federation) -> None:
 
 @pytest.mark.parametrize("others", [0, 600])
 def test_a_region_that_was_away_refuses_its_outage(two: Federation, others: int) -> None:
-    """With many other changes, the rollback is a batch."""
+    """With many other changes, the rollback is planned in steps."""
     eu, us = two.regions
     eu.do("PUT", "config/app/pool", dict(value="first"))
     before = now()

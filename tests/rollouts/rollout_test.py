@@ -439,7 +439,7 @@ class DoorsTest(Base):
 
     def test_a_rollback_to_the_stored_value_is_refused(self):
         self.begin()
-        for filler in 1, 1500:  # The batch planner handles the larger prefix.
+        for filler in 1, 1500:  # The larger prefix is planned in steps.
             then = self.call("POST", "/v1/import?$E&format=json",
                              {"app/x%d" % i: i for i in range(filler)})["revision"]
             for scope in dict(key="app/a"), dict(prefix="app/"):
@@ -457,7 +457,7 @@ class DoorsTest(Base):
         stored, then = [dict(key="app/a", value="old")], self.inside.revision
         large = {"x%d" % i: "x" * 100 for i in range(1500)}
         for path, body in (("import?format=json&", {"app/a": "old"}),
-                           ("import?format=json&", {"app/a": "old", **large}),  # a batch
+                           ("import?format=json&", {"app/a": "old", **large}),  # large
                            ("import?format=json&", {"app/a": "old", **large}),  # no changes
                            ("import?format=json&wait=false&",
                             {"app/a": "old", **dict.fromkeys(large, "1")}),

@@ -148,11 +148,10 @@ module.exports = {
     await close(page);
   },
 
-  async a_batch_is_one_event_and_can_be_undone() {
+  async a_large_change_is_one_event_and_can_be_undone() {
     await replace("parts/", filled(130, 1));
     const page = await open("#/timeline?find=parts/");
     await page.see("and 129 more");
-    await page.see("imported");
     await page.hit("Undo…");
     await page.hit("Roll back");
     await page.see("The change is rolled back");

@@ -4,9 +4,9 @@ from typing import Any
 
 from lib.http_client import b64
 from model.rules import change, differing, keep_type, switches_on, written
-from model.state import Flag, Skip, as_text, is_flag, same
+from model.state import Flag, Skip, area_of, as_text, is_flag, same
 from model.step import Step
-from model.world import expect_equal, store_key
+from model.world import Caller, expect_equal, store_key
 
 TYPES = {bool: "boolean", int: "number", str: "string"}
 
@@ -296,6 +296,57 @@ class Rollback(Step):
         point = [c.world.revisions[-self.changes_ago], "--prefix"] if self.changes_ago else []
         return c.cli(*["flag"] * is_flag(self.name), "rollback", *point, self.name,
                      environment=self.env, draft=bool(self.draft))
+
+
+class Undo(Step):
+    """Undoes an earlier change, as far as it concerns the configs of one area and environment."""
+    area: str
+    env: str
+    changes_ago: int = 1
+    force: bool = False
+    draft: str | None = None
+    weight, previews = 3, True
+
+    @staticmethod
+    def pick(d, api):
+        states, ago = (*d.m.past, d.m.values), d.choice((1, 1, 2, 4))
+        old, new = states[-ago - 1:][0], states[-ago:][0]
+        env, name = d.one([key for key in (*old, *new)
+                           if not is_flag(key[1]) and not same(old.get(key), new.get(key))])
+        return dict(area=area_of(name), env=env, changes_ago=ago, force=d.chance(0.2),
+                    draft=d.draft(0.2))
+
+    def model(self, m):
+        if self.changes_ago > len(m.past):
+            raise Skip
+        old, new = (*m.past, m.values)[-self.changes_ago - 1:][:2]
+        keys = [(env, name) for env, name in {**old, **new, **m.values}
+                if env == self.env and name.startswith(self.area + "/")]
+        writes = {key: old.get(key) for key in keys if not same(old.get(key), new.get(key))}
+        since = [key for key in keys if not same(m.values.get(key), new.get(key))]
+        # Force also waives other checks, and the change may have written equal values too.
+        if not writes or self.force and (None in writes.values() or set(since) - set(writes)):
+            raise Skip
+        m.refuse(not self.force and any(not same(m.values.get(key), writes[key])
+                                        for key in since if key in writes), "changed since")
+        m.doubt(set(since) - set(writes), "an equal value has changed since")
+        change(m, self.who, differing(m, self.who, writes), self.draft)
+
+    def revision(self, c):
+        events = Caller(c.world, "root", False).rest(
+            "GET", "timeline", prefix=self.area + "/", environment=self.env, kind="config",
+            limit=100).json["items"]
+        return min(event["revision"] for event in events
+                   if event["revision"] > c.world.revisions[-self.changes_ago])
+
+    def rest(self, c):
+        body = dict(undo=self.revision(c), prefix=self.area + "/", kind="config")
+        return c.rest("POST", "rollback", body, environment=self.env, force=self.force,
+                      **as_draft(self))
+
+    def cli(self, c):
+        return c.cli("undo", self.revision(c), self.area + "/", kind="config",
+                     environment=self.env, force=self.force, draft=bool(self.draft))
 
 
 class Export(Step):

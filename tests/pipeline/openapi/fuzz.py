@@ -25,7 +25,7 @@ EXPECTED = {("getRegionHealth", "unhealthy")}
 # Their examples need what the samples lack: regions, TLS, an issuer, clients, a real proof, a
 # database, a bucket, or another state of the seal or of a rollout.
 MAY_BE_REFUSED = set("""
-    sendToStream deleteSink resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
+    sendToStream deleteSink getBatch resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
     confirmSealCopy uploadSnapshot
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
@@ -54,7 +54,7 @@ class Run:
         # The server chooses these IDs, so the example 1 stands for the first of them.
         self.ids = {name: [item["id"] for item in
                            self.session.get(url + "/v1/" + name, timeout=120).json()["items"]]
-                    for name in ("drafts", "rollouts", "batches")}
+                    for name in ("drafts", "rollouts")}
 
     def operations(self):
         """Reads come first, and deletions and quotas after the other writes."""
