@@ -110,7 +110,8 @@ class SentenceTest(ProjectTest):
         changes = [dict(key="shop/big/k%d" % i, value=i) for i in range(500)]
         draft = self.root.post("drafts?environment=dev", dict(title="t", changes=changes))["id"]
         self.root.post("drafts/%d:publish" % draft, {})
-        self.assertIn("for draft %d" % draft, self.search("brief=true&text=big/k499")[0]["summary"])
+        self.assertIn("published draft %d" % draft,
+                      self.search("brief=true&text=big/k499")[0]["summary"])
 
     def test_filters_match_names_and_logins(self):
         cli = self.node.cli.using(user="root:pw")

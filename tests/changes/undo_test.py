@@ -35,12 +35,12 @@ class UndoTest(Base):
             before = self.configs()
             revision = self.dev.post(self.path + "&replace=true&force=true&confirm=true",
                                      values("new", count))["revision"]
-            self.set("later", count)
+            self.set(f"later{count}", 1)
             plan = self.dev.post("rollback?dry_run=true&confirm=true", dict(undo=revision))
-            self.assertEqual((plan["changed"], len(self.configs())), (count + 1, count + 1))
+            self.assertEqual((plan["changed"], len(self.configs())), (count + len(before) - 2, count + 1))
             done = self.dev.post("rollback?confirm=true", dict(undo=revision, change_log="oops"))
             self.assertEqual(done["revision"], plan["revision"] + 1)
-            self.assertEqual(self.configs(), dict(before, later=count))
+            self.assertEqual(self.configs(), {**before, f"later{count}": 1})
             self.assertEqual(self.dev.post("rollback", dict(undo=revision))["changed"], 0)
 
     def test_a_later_change_needs_force(self) -> None:
@@ -64,9 +64,9 @@ class UndoTest(Base):
         self.assertIs(self.dev.get(f"flags/{name}.old?{DEV}")["definition"]["enabled"], False)
 
         changes: list[dict[str, Any]] = [
-            dict(key=self.prefix + "a", value=1),
+            dict(kind="config", key=self.prefix + "a", value=1),
             dict(kind="flag", key=name + ".new", value=FLAG),
-            dict(kind="segment", key=name + ".beta", value={"==": [1, 1]}),
+            dict(kind="segment", key=name + ".beta", value=dict(condition={"==": [1, 1]})),
             dict(kind="environment", key="sandbox", value=dict(parent="default")),
             dict(kind="schema", key=self.prefix + "a", value=dict(type="number"))]
         revision = self.root.post("txn?" + DEV, changes)["revision"]

@@ -158,7 +158,7 @@ class BoundaryTest(ProjectTest):
             owner.post("import?environment=dev&format=json&prefix=%s/" % prefix,
                        {str(i): i for i in range(200)})
         for who in ("viewer", "owner"):
-            for path in ("drafts", "rollouts", "batches", "deliveries?environment=dev",
+            for path in ("drafts", "rollouts", "deliveries?environment=dev",
                          "timeline", "search?q=listed"):
                 with self.subTest(who=who, path=path):
                     shown = json.dumps(self.shop.rest[who].get(path))

@@ -54,6 +54,10 @@ static void add_object(struct action *a, const char *noun, struct span name,
     narrow(a, &a->project, project);
     if (a->n < AUDIT_OBJECTS_MAX)
         a->names[a->n] = name;
+    if (a->n == AUDIT_OBJECTS_MAX || span_compare(name, a->unlisted[0]) < 0)
+        a->unlisted[0] = name;
+    if (a->n == AUDIT_OBJECTS_MAX || span_compare(name, a->unlisted[1]) > 0)
+        a->unlisted[1] = name;
     a->n++;
 }
 

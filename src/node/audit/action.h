@@ -17,6 +17,7 @@ struct action {
     const char *kind;
     size_t n, deletions;
     struct span names[AUDIT_OBJECTS_MAX], object, environment, project;
+    struct span unlisted[2]; /* the lowest and the highest name that `names` has no room for */
     struct span actor, tail; /* the subject and the end of the sentence */
     int64_t draft, rollout;
     struct span author, *approvers; /* of the draft */

@@ -70,6 +70,15 @@ static bool has_short_name(const struct jdoc *line, struct span project, struct 
     return any;
 }
 
+/* The record of a large change lists only some names, and gives the range of the others. */
+static bool may_omit(const struct jdoc *line, struct span prefix)
+{
+    const struct jdoc *range = jdoc_member(line, SPAN("more_objects"));
+    return jdoc_is(range, JDOC_ARRAY) && range->n == 2 &&
+           (any_starts(range, prefix) || (span_compare(range->items[0].text, prefix) < 0 &&
+                                          span_compare(prefix, range->items[1].text) < 0));
+}
+
 static bool is_about(const struct jdoc *line, struct span prefix, struct arena *arena)
 {
     return span_starts(key_of(line, arena), prefix) ||
@@ -77,7 +86,7 @@ static bool is_about(const struct jdoc *line, struct span prefix, struct arena *
            any_starts(jdoc_member(line, SPAN("asked")), prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), prefix) ||
            span_starts(jdoc_get_text(line, "object"), prefix) ||
-           any_starts(jdoc_member(line, SPAN("objects")), prefix);
+           any_starts(jdoc_member(line, SPAN("objects")), prefix) || may_omit(line, prefix);
 }
 
 static bool is_by(const struct jdoc *line, struct span user)
@@ -108,7 +117,8 @@ static bool has_prefix(const struct audit_query *q, const struct jdoc *line, str
 
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    bool named = is_about(line, q->text, arena) || has_short_name(line, q->project, q->text);
+    bool named = is_about(line, q->text, arena) || has_short_name(line, q->project, q->text) ||
+ may_omit(line, ARENA_JOIN(arena, jdoc_get_text(line, "project"), SPAN("/"), q->text));
     /* Release 0.4 wrote a large change in steps, which are the only records of most of its configs.
      * So a search for a name inside its folder needs them. */
     struct span name = q->prefix.len ? q->prefix : q->text;

@@ -202,6 +202,8 @@ void summary_set(struct summary *s, const struct action *a)
     if (a->n > 1 && strcmp(a->kind, "key") != 0)
         put_list(b, ",\"objects\":[\"", a->names,
                  a->n < AUDIT_OBJECTS_MAX ? a->n : AUDIT_OBJECTS_MAX);
+    if (a->n > AUDIT_OBJECTS_MAX && strcmp(a->kind, "key") != 0)
+        put_list(b, ",\"more_objects\":[\"", a->unlisted, 2);
     put_field(b, ",\"environment\":\"", a->environment);
     if (a->project.len && (a->names_project || project_exists(a->kv, a->project)))
         put_field(b, ",\"project\":\"", a->project);
