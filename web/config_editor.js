@@ -20,6 +20,7 @@ import {
 } from "./parts.js";
 import { promote } from "./promote.js";
 import { objections, publishNow, review } from "./publish.js";
+import { rename } from "./rename.js";
 import { canConfig } from "./rights.js";
 import { rolloutBanner } from "./rollout_marks.js";
 import { fullName, labelled, shortName } from "./scope.js";
@@ -233,10 +234,12 @@ export function configDrawer(view, grid, key, environment) {
           `You can read this in ${environment}, but not change it or propose a change.`,
         ),
     );
+    const move = async () => (await rename(view, key)) && discard();
     update(
       others,
       names.length > 0 &&
         group("Other environments", h("ul", { class: "card rows" }, names.map(other))),
+      writes && current && h("p", {}, button("Rename…", move, { class: "small" })),
     );
     update(
       about,

@@ -9,6 +9,7 @@ import {
   field,
   note,
   plural,
+  refill,
   sentence,
   since,
 } from "./dom.js";
@@ -19,6 +20,7 @@ import { List, wrapped } from "./list.js";
 import {
   banner,
   bar,
+  checkbox,
   chip,
   cut,
   empty,
@@ -38,7 +40,7 @@ import {
   TXN_MAX,
   kindsOf,
   canRollOut,
-  plannedChanges,
+  plannedChange,
   reasonsOf,
   warningVerdicts,
   withFaults,
@@ -54,6 +56,7 @@ import { keepUnsaved, unsaved } from "./unsaved.js";
 import { address } from "./view.js";
 
 const PAGE = 100;
+const CHANGES_PAGE = 200;
 const DETAILED_MAX = 25; // rows whose keys and approvals are read
 const TONES = {
   open: "accent",
@@ -179,7 +182,10 @@ function standing(d, renew, mustRoll) {
         (who().authentication ? "" : " Without sign-in, everyone is anonymous."),
     );
   if (d.state === "scheduled")
-    return banner("hold", `It will be published at ${clock(d.publish_at)}.`);
+    return banner(
+      "hold",
+      `It will be ${d.rolls_out ? "rolled out" : "published"} at ${clock(d.publish_at)}.`,
+    );
   const next = mustRoll ? "rolled out" : "published";
   return banner(
     "good",
@@ -235,6 +241,56 @@ const newReferences = (d) =>
       ]),
     );
 
+/**
+ * Links to the other scheduled drafts of the same keys.
+ * @type {(words: string, ids?: number[]) => HTMLElement[]}
+ */
+const neighbors = (words, ids = []) =>
+  ids.map((id) =>
+    h("p", {}, words, link(`draft ${id}`, `#/drafts?id=${id}`), ", which changes the same key."),
+  );
+
+/**
+ * The draft's changes, a page at a time. The server sends further items on demand.
+ * @param {any} d
+ */
+function changePages(d) {
+  const planned = d.items?.length > 0,
+    items = [...(planned ? d.items : d.changes)],
+    total = planned ? d.changed || items.length : items.length,
+    place = h("div", { class: "group" });
+  /** @type {(x: any) => any} */
+  const listed = (x) =>
+    group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path));
+  let offset = d.next_offset;
+  /** @param {number} first */
+  async function show(first) {
+    while (offset && items.length < first + CHANGES_PAGE) {
+      const page = await get(`/v1/drafts/${d.id}?${queryOf({ offset, revision: d.revision })}`);
+      items.push(...(page.items ?? []));
+      offset = page.next_offset;
+    }
+    const shown = items.slice(first, first + CHANGES_PAGE),
+      end = first + shown.length;
+    /** @type {(label: string, to: number, disabled: boolean) => HTMLElement} */
+    const turn = (label, to, disabled) =>
+      button(label, () => show(to), { class: "small", disabled });
+    refill(
+      place,
+      total > CHANGES_PAGE &&
+        line(
+          hint(`Changes ${count(first + 1)} to ${count(end)} of ${count(total)}`),
+          turn("Previous changes", first - CHANGES_PAGE, !first),
+          turn("Next changes", end, !offset && end >= items.length),
+        ),
+      planned && newReferences({ ...d, items: shown.filter((x) => !d.items.includes(x)) }),
+      shown.map(planned ? plannedChange : listed),
+    );
+  }
+  show(0).catch(complain);
+  return place;
+}
+
 function drawDraft(view, d, changed) {
   const id = ["comment", String(d.id)],
     close = () => view.set({ id: "" });
@@ -279,13 +335,20 @@ function drawDraft(view, d, changed) {
   function schedule() {
     const at = input("", { type: "datetime-local" }),
       atField = field("Time", at, "In this browser's time zone");
+    let rollout = mustRoll;
     return dialog({
       title: "Publish at a set time",
       action: "Schedule",
-      body: atField,
+      body: [
+        atField,
+        mustRoll
+          ? hint("A guard requires a rollout, which starts at that time.")
+          : rolls && checkbox("Roll it out in waves", false, (on) => (rollout = on)),
+      ],
       submit: () =>
         post("schedule", {
           at: Date.parse(at.value) || atField.refuse("Choose a date and a time."),
+          rollout: rollout || undefined,
         }),
     });
   }
@@ -333,18 +396,13 @@ function drawDraft(view, d, changed) {
     body: [
       standing(d, owns && action("Propose again", renew, "is proposed again", "small"), mustRoll),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
+      neighbors("It comes after ", d.follows),
+      neighbors("It comes before ", d.followed_by),
       newReferences(d),
       d.change_count > 1 &&
         h("p", {}, plural(d.change_count, "change"), d.changed > 0 && `: ${kindsOf(d)}`, "."),
       reach.length > 0 && h("ul", { class: "verdicts" }, reach),
-      d.items?.length
-        ? plannedChanges(d.items, d.changed || d.items.length)
-        : d.changes
-            .slice(0, PAGE)
-            .map((x) =>
-              group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path)),
-            ),
-      !d.items?.length && d.change_count > PAGE && hint(`and ${count(d.change_count - PAGE)} more`),
+      changePages(d),
       d.reviews.length > 0 &&
         h(
           "ul",
@@ -381,7 +439,7 @@ function drawDraft(view, d, changed) {
         (d.state === "scheduled"
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [
-              !mustRoll && action("Schedule…", schedule, "is scheduled"),
+              action("Schedule…", schedule, "is scheduled"),
               rolls &&
                 action(
                   "Roll out…",

@@ -68,9 +68,10 @@ enum dry_run_action dry_run_classify_http(const char *method, const char *path, 
     static const char *const with_changes[] = { "/v1/config/", "/v1/schemas/", "/v1/guards/",
                                                 "/v1/txn",     "/v1/apply",    NULL };
     /* Routes that honor the ?dry_run that a verb has added. */
-    static const char *const honored[] = { "/v1/rollback",      "/v1/import",   "/v1/rollouts?",
-                                           "/v1/environments/", "/v1/regions/", "/v1/projects/",
-                                           "/v1/promote",       "/v1/regions:", NULL };
+    static const char *const honored[] = {
+        "/v1/rollback",  "/v1/import",  "/v1/rollouts?", "/v1/environments/", "/v1/regions/",
+        "/v1/projects/", "/v1/promote", "/v1/regions:",  "/v1/rename",        NULL
+    };
     static const char *const with_field[] = { "/v1/vault/sys/import/", NULL };
     if (!state.options || space_separated_list_contains("GET HEAD LIST", method) ||
         span_starts(span_text(path), SPAN(DRY_RUN_PATH_PREFIX "/")))

@@ -66,6 +66,7 @@ struct json_t;
 struct verb_names {
     enum name_kind kind;
     int arg;     /* the position of the name in options.args; if it repeats, of the first */
+    int count;   /* the number of names from there on, if the verb has several */
     bool or_all; /* without the name, the verb covers the whole project */
     bool spans_environments; /* without -e, the verb covers all environments */
     /* If set, the verb's names are in its options, and this one holds a prefix. */

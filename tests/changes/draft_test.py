@@ -137,19 +137,6 @@ class DraftTest(Drafts):
         self.assertIn(ids[0], [d["id"] for d in rejected["items"]])
         self.assertNotIn(ids[1], [d["id"] for d in rejected["items"]])
 
-    def test_only_one_draft_is_scheduled_for_a_key(self):
-        first = self.propose(self.change("k", 1))
-        second = self.propose(self.change("other", 1), self.change("k", 2))
-        for at in soon(3600000), soon(7200000):     # A draft is not its own rival.
-            self.assertEqual(self.done(self.act(first, "schedule", at=at))["publish_at"], at)
-        for at in soon(1800000), soon(9000000):
-            refusal = self.problem(self.act(second, "schedule", at=at), 409, "draft_state")
-            self.assertIn("draft %d is scheduled" % first["id"], str(refusal))
-        self.assertEqual(self.get(second)["state"], "open")
-        self.done(self.act(first, "cancel"))
-        self.assertEqual(self.done(self.act(second, "schedule", at=at))["state"], "scheduled")
-        self.done(self.act(second, "cancel"))
-
     def test_scheduled(self):
         """At its time and not before; once; conflicts fail it; it can be taken back."""
         due = self.propose(self.change("due", 1), change_log="as planned")

@@ -1,153 +1,177 @@
-"""Drafts that exceed one transaction, and the batches that publish them."""
+"""Drafts that exceed one ordinary transaction, and the room that drafts take."""
 import json
 import unittest
 
+import pytest
 from lib.cluster import Cluster
+from lib.drafts import FAR_MS, approved, make_due, outcome
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import pipelined
 from lib.projects import ProjectTest, Team, enable_auth
 
-VALUES = {"k%04d" % i: i for i in range(5000)}
+VALUES = {"k%04d" % i: i for i in range(2500)}
 IMPORT = "import?format=json&environment=prod&as=draft&prefix="
 EXPORT = "export?format=json&environment=prod&prefix="
 
 
-def changes(prefix, count, *more):
+def changes(prefix: str, count: int, *more: dict) -> dict:
     return dict(changes=[dict(key="%sk%04d" % (prefix, i), environment="prod", value=i)
                          for i in reversed(range(count))] + list(more))
 
 
-def ended(rest, path):
-    wait_until(lambda: rest.get(path)["state"] != "running", 120, "the batch ends")
-    return rest.get(path)
-
-
 class LargeDraftTest(ProjectTest):
-    def setUp(self):
-        self.prefix = "shop/%s/" % self._testMethodName
-        self.dev, self.approver, self.ci = map(self.shop.rest.get, ("developer", "approver", "ci"))
+    def setUp(self) -> None:
+        self.prefix = "shop/%s/" % self._testMethodName[5:25]
+        self.dev, self.approver, self.ci = (self.shop.rest[x] for x in ("developer", "approver", "ci"))
 
-    def approved(self, path, body):
-        draft = "drafts/%d" % self.dev.post(path, body)["id"]
+    def assert_one_revision(self, published: dict, count: int) -> None:
+        self.assertEqual(published["state"], "published", published.get("why"))
+        revision = published["published_revision"]
+        before, after = (self.root.get("%s%s&revision=%d" % (EXPORT, self.prefix, r))
+                         for r in (revision - 1, revision))
+        self.assertEqual((len(before), len(after)), (0, count))
+
+    def test_an_import_is_reviewed_published_and_rolled_back(self) -> None:
+        draft = "drafts/%d" % self.dev.post(IMPORT + self.prefix, VALUES)["id"]
         self.refused(409, "draft_state", self.ci, "POST", draft + ":publish")
         self.approver.post(draft + ":approve", {})
-        return draft
-
-    def at_once(self, *requests):
-        """Sends root's requests before a batch can get far."""
-        login = {"Authorization": "Bearer " + self.root.login("root")}
-        return pipelined(self.node, *((m, "/v1/" + path, b, login) for m, path, b in requests))
-
-    def interrupted(self, *more):
-        draft = self.approved("drafts", changes(self.prefix, 5000, *more))
-        quota = "quotas/prefix/confman/config/prod/" + self.prefix
-        batch = "batches/%d" % self.at_once(("POST", draft + ":publish?wait=false", {}),
-                                            ("PUT", quota, dict(max_keys=100)))[0][1]["id"]
-        ended(self.root, batch)
-        self.assertEqual([self.ci.get(draft)[f] for f in ("state", "conflicts")], ["failed", []])
-        self.root.delete(quota)
-        return draft, batch
-
-    def test_an_import_is_reviewed_published_and_rolled_back(self):
-        draft, cli = self.approved(IMPORT + self.prefix, VALUES), self.node.cli
         self.refused(403, "permission_denied", self.dev, "POST", draft + ":publish")
-        cli.must("draft", "publish", draft[7:], "--dry-run", user="root:pw")
-        batch = self.ci.post(draft + ":publish", {})["batch"]
-        self.assertEqual(self.root.get(EXPORT + self.prefix), VALUES)
-        back = {"from": "prod", "to": "dev", "configs": [self.prefix]}
-        self.assertIn("warnings", self.dev.post("promote?as=draft", back))
-        undo = self.approved("rollback?as=draft", dict(batch=batch))[7:]
+        self.node.cli.must("draft", "publish", draft[7:], "--dry-run", user="root:pw")
+        published = self.ci.post(draft + ":publish", {})
+        self.assert_one_revision(published, len(VALUES))
+        undo = approved(self.shop, "rollback?as=draft", dict(
+            prefix=self.prefix, environment="prod", revision=published["published_revision"] - 1))
         for verb, text in (("show", "is ready"), ("publish", "is published")):
-            self.assertIn(text, cli.on_terminal("draft", verb, undo, user="root:pw"))
+            self.assertIn(text, self.node.cli.on_terminal("draft", verb, undo[7:], user="root:pw"))
         self.assertEqual(self.root.get(EXPORT + self.prefix), {})
 
-    def test_refusals(self):
-        draft = self.approved("drafts", changes(self.prefix, 200))
-        self.root.put("schemas/" + self.prefix, dict(type="number"))
+    def test_scheduled_with_schemas(self) -> None:
+        schemas = [dict(kind="schema", key="%sk%04d" % (self.prefix, i), value=dict(type="number"))
+                   for i in range(30)]
+        draft = "drafts/%d" % self.dev.post("drafts", changes(self.prefix, 500, *schemas))["id"]
+        owner = self.shop.rest["owner"]
+        owner.post(draft + ":approve", {})
+        make_due(owner, draft)
+        self.assert_one_revision(outcome(owner, draft), 500)
+        owner.get("schemas/%sk0029" % self.prefix)
+
+    @pytest.mark.soak
+    def test_at_the_limit(self) -> None:
+        draft = approved(self.shop, IMPORT + self.prefix, dict.fromkeys(range(25000), "x" * 700))
+        make_due(self.approver, draft)
+        self.assert_one_revision(outcome(self.approver, draft), 25000)
+
+    def test_refusals(self) -> None:
+        draft = approved(self.shop, "drafts", changes(self.prefix, 200))
         text = dict(key=self.prefix + "z", environment="prod", value="x")
         self.shop.publish(dict(text, key=self.prefix + "k0007", value=1))
-        other = self.approved("drafts", changes(self.prefix, 200))
-        for status, path, body in ((413, IMPORT + self.prefix, dict.fromkeys(range(10001), 1)),
+        other, doomed = (approved(self.shop, "drafts", changes(self.prefix, 200, *more))
+                         for more in ([], [text]))
+        self.root.put("schemas/" + self.prefix, dict(type="number"))
+        for status, path, body in ((413, IMPORT + self.prefix, dict.fromkeys(range(25001), 1)),
                                    (422, "drafts", changes(self.prefix, 200, text)),
-                                   (413, other + ":schedule", dict(at="2200-01-01T00:00:00Z")),
+                                   (422, doomed + ":schedule", dict(at=FAR_MS)),
+                                   (413, other + ":schedule", dict(at=FAR_MS, rollout=True)),
                                    (413, "rollouts", dict(draft=int(other[7:]))),
+                                   (409, draft + ":schedule", dict(at=FAR_MS)),
                                    (409, draft + ":publish", {})):
             self.approver.expect(status, "POST", path, body)
         self.assertIn("needs read", self.dev.expect(
             403, "POST", "drafts", changes("shop/", 200, dict(text, key="z"))).json["detail"])
+        self.assertEqual(self.root.get(EXPORT + self.prefix), dict(k0007=1))
 
-    def test_stopped_and_resumed(self):
-        draft, batch = self.interrupted()
-        answers = self.at_once(("POST", batch + ":resume", {}), ("DELETE", draft, {}),
-                               ("POST", draft + ":publish", {}), ("PUT", draft, changes("a", 1)))
-        self.assertEqual([status for status, _ in answers], [200, 409, 409, 409])
-        ended(self.root, batch)
-        self.assertEqual(self.ci.get(draft)["state"], "published")
+    def test_a_quota_refuses_all_of_it(self) -> None:
+        draft = approved(self.shop, "drafts", changes(self.prefix, 500))
+        quota = "quotas/prefix/confman/config/prod/" + self.prefix
+        self.root.put(quota, dict(max_keys=100))
+        self.refused(507, "quota_exceeded", self.ci, "POST", draft + ":publish")
+        make_due(self.ci, draft)
+        self.assertEqual(outcome(self.ci, draft)["state"], "failed")
+        self.root.delete(quota)
+        self.assert_one_revision(self.ci.post(draft + ":publish", {}), 500)
 
-    def test_later_changes_stop_the_batch(self):
+    def test_a_later_change_of_a_dependency_ends_the_approval(self) -> None:
         self.root.put("config/application/x?environment=prod", dict(value="reviewed"))
-        draft, batch = self.interrupted(
-            dict(key=self.prefix + "z", environment="prod", value="${application/x}"))
-        for key, why in (("application/x", "refers to"), (self.prefix + "z", "z in prod was")):
-            change = dict(key=key, environment="prod", value="later")
-            self.shop.publish(change) if "/z" in key else self.root.post("txn", [change])
-            self.root.post(batch + ":resume", {})
-            self.assertIn(why, ended(self.root, batch)["why"])
-        self.approver.post(draft + ":reject", {})
-        self.refused(409, "conflict", self.root, "POST", batch + ":resume")
+        draft = approved(self.shop, "drafts", changes(self.prefix, 500, dict(
+            key=self.prefix + "z", environment="prod", value="${application/x}")))
+        self.root.put("config/application/x?environment=prod", dict(value="later"))
+        self.assertIn("refers to", self.refused(409, "draft_state", self.ci, "POST",
+                                                draft + ":publish"))
 
-    def test_a_draft_says_that_its_author_has_left(self):
-        draft = Team(self.root, "left").rest["developer"].post("drafts", changes("left/", 1))
+    def test_every_change_can_be_read(self) -> None:
+        values = dict(VALUES, **{"big%d" % i: str(i) * 900_000 for i in range(7)})
+        draft = self.dev.post(IMPORT + self.prefix, values)
+        path, seen, page = "drafts/%d?offset=" % draft["id"], {}, draft
+        while True:
+            seen.update({x["key"][len(self.prefix):]: x["to"]["value"] for x in page["items"]})
+            if "next_offset" not in page:
+                break
+            page = self.approver.get(path + str(page["next_offset"]))
+        self.assertEqual(seen, values)
+        self.shop.rest["dev"].expect(403, "GET", path + "1000")
+        show = ("draft", "show", str(draft["id"]))
+        text = self.node.cli.must(*show, user="shop-approver:pw")
+        self.assertEqual(text.count("+ prod/" + self.prefix), len(values))
+        whole = json.loads(self.node.cli.must(*show, "--json", user="shop-approver:pw"))
+        self.assertEqual((len(whole["items"]), whole.get("truncated")), (len(values), None))
+
+    def test_a_draft_says_that_its_author_has_left(self) -> None:
+        left = Team(self.root, "left")
+        draft = left.rest["developer"].post("drafts", changes("left/", 200))["id"]
+        self.assertEqual([d["id"] for d in left.rest["viewer"].get("drafts")["items"]], [draft])
+        self.assertNotIn(draft, [d["id"] for d in self.dev.get("drafts")["items"]])
         self.root.delete("users/left-developer")
-        self.assertIn("blocked", self.root.get("drafts/%d" % draft["id"])["approvals"])
+        self.assertIn("blocked", self.root.get("drafts/%d" % draft)["approvals"])
+
+
+class RoomTest(ProjectTest):
+    def comment(self, who: str, draft: str, count: int) -> set[int]:
+        login = {"Authorization": "Bearer " + (self.shop.tokens.get(who) or self.root.login(who))}
+        request = ("POST", "/v1/%s:comment" % draft, dict(text="x"), login)
+        return {status for status, _ in pipelined(self.node, *[request] * count)}
+
+    def test_a_full_draft_can_be_rejected(self) -> None:
+        dev, body = self.shop.rest["developer"], changes("shop/full/", 1)
+        draft = "drafts/%d" % dev.post("drafts", body)["id"]
+        self.assertEqual(self.comment("root", draft, 201), {200, 409})
+        rejected = self.shop.rest["approver"].post(draft + ":reject", dict(text="enough"))
+        self.assertEqual((rejected["state"], rejected["reviews"][-1]["text"]), ("rejected", "enough"))
+        self.refused(409, "draft_state", dev, "PUT", draft, body)
+
+    @pytest.mark.soak
+    def test_finished_drafts_make_room(self) -> None:
+        dev, drafts = self.shop.rest["developer"], []
+        for _ in range(110):
+            drafts.append("drafts/%d" % dev.post("drafts", changes("shop/room/", 1))["id"])
+            self.assertEqual(self.comment("developer", drafts[-1], 95), {200})
+            dev.post(drafts[-1] + ":reject", {})
+        wait_until(lambda: self.root.ask("GET", drafts[0]).status == 404, 30, "its removal")
+        dev.get(drafts[20])
 
 
 @confman_only
 class ServersTest(unittest.TestCase):
-    def test_a_forged_batch_writes_only_what_was_approved(self):
-        node, real = self.enterContext(Node()), dict(a="1", b="2")
-        node.rest.put("guards/app/", dict(approvals=1, author_may_approve=True))
-        for n, items in enumerate((real, dict(real, b="3"), dict(a="1"), dict(real, c="3"), real)):
-            draft = node.rest.post("txn?as=draft", [dict(key="app/" + k, value=real[k])
-                                                    for k in real])["id"]
-            node.rest.post("drafts/%d:%s" % (draft, "approve" if n else "comment"), dict(text="x"))
-            node.cli.must("put", "confman/batch/open/%010d/000000" % draft, "\1%c" % len(items) +
-                          "".join("\1\34confman/config/default/app/%s\1%s" % x
-                                  for x in items.items()))
-            for key, value in (("draft/%016d/state", dict(state="rolling", batch=draft)),
-                               ("batch/head/%010d", dict(state="running", draft=draft, changes=3))):
-                node.cli.must("put", "confman/" + key % draft, json.dumps(value))
-            ended(node.rest, "batches/%d" % draft)
-            self.assertEqual(node.rest.get("export?format=json&prefix=app/"), real if n > 3 else {})
-
-    def test_only_a_later_kill_switch_stops_a_batch(self):
+    def test_a_later_kill_switch_stops_all_of_it(self) -> None:
         rest = self.enterContext(Node()).rest
         rest.put("environments/prod", dict(parent="default"))
-        rest.put("environments/dev", {})
-        flag = dict(kind="flag", key="f", environment="default", value=dict(enabled=False))
-        draft = rest.post("drafts", dict(changes=[
-            *(dict(flag, key="f%d" % i) for i in range(400)),
-            dict(flag, key="f0", environment="prod", value=dict(enabled=True))]))["id"]
-        rest.post("drafts/%d:publish" % draft, {})
         for name, where in (("own", "prod"), ("inherited", "default")):
-            rest.post("import?format=json&environment=dev&prefix=%s/" % name, VALUES)
-            rest.put("flags/" + name, dict(percentage=1))
-            rest.put("flags/%s?environment=dev" % name, dict(percentage=50))
-            batch = rest.post("promote?wait=false", {"from": "dev", "to": "prod", "flags": [name],
-                                                     "configs": [name + "/"]})["id"]
+            rest.put("flags/%s?environment=%s" % (name, where), dict(percentage=1))
+            flag = dict(kind="flag", key=name, environment="prod", value=dict(percentage=50))
+            draft = rest.post("drafts", changes(name + "/", 500, flag))["id"]
             rest.post("txn", [dict(op="switch_off", kind="flag", key=name, environment=where)])
-            in_time = rest.get("batches/%d" % batch)["left"] > 200
-            why = ended(rest, "batches/%d" % batch).get("why", "")
-            self.assertTrue(name + " was switched off" in why or not in_time, why)
+            rest.expect(409, "POST", "drafts/%d:publish" % draft)
+            self.assertEqual(rest.get(EXPORT + name + "/"), {})
 
-    def test_the_leader_fails_during_the_publication(self):
+    def test_the_leader_fails_around_the_scheduled_time(self) -> None:
         cluster = self.enterContext(Cluster(3, args=("--bcrypt-cost", "4")))
-        leader, shop = cluster.leader(), Team(enable_auth(cluster.followers()[0]), "shop").rest
-        draft = "drafts/%d" % shop["ci"].post(IMPORT + "shop/", VALUES)["id"]
-        shop["approver"].post(draft + ":approve", {})
-        batch = "batches/%d" % shop["ci"].post(draft + ":publish?wait=false", {})["id"]
-        wait_until(lambda: shop["ci"].get(batch)["changed"], 60, "a step")
+        leader, shop = cluster.leader(), Team(enable_auth(cluster.followers()[0]), "shop")
+        ci, ends = shop.rest["ci"], dict.fromkeys(VALUES, -1)
+        start, end = (approved(shop, IMPORT + "shop/", x) for x in (VALUES, ends))
+        ci.post(end + ":schedule", dict(at=FAR_MS))
+        make_due(ci, start)
+        make_due(ci, end)
         leader.kill()
-        ended(shop["ci"], batch)
-        self.assertEqual(shop["ci"].get(draft)["state"], "published")
-        self.assertEqual(shop["ci"].get(EXPORT + "shop/"), VALUES)
+        wait_until(lambda: ci.ask("GET", EXPORT + "shop/none").status == 200, 60, "a new leader")
+        self.assertEqual([outcome(ci, x)["state"] for x in (start, end)], ["published"] * 2)
+        self.assertEqual(ci.get(EXPORT + "shop/"), ends)
+        self.assertEqual(len(ci.get("history/shop/k0007?environment=prod")["items"]), 2)

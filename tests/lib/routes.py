@@ -105,6 +105,8 @@ REST = [
              dict(revision="{r}", key="{t}", environment="prod"), WRITE, CONFIG),
     *of_rest("PROMOTE", "POST", "/v1/promote",
              {"from": "default", "to": "prod", "configs": ["{t}"], "prune": True}, WRITE, CONFIG),
+    *of_rest("RENAME", "POST", "/v1/rename", {"from": "{p}old{n}", "to": "{p}new{n}"}, WRITE,
+             ("PUT", "/v1/config/{p}old{n}?" + E, dict(value=1))),
     *of_rest("GUARDS", "GET HEAD", "/v1/guards", None, ROOT_ONLY),
     *of_rest("GUARD", "GET HEAD", "/v1/guards/g", None, ROOT_ONLY),
     *of_rest("GUARD", "PUT", "/v1/guards/new{n}", {}, ROOT_ONLY),

@@ -77,6 +77,7 @@ config set k 3
 config list
 config history k
 config document
+config rename k moved
 config delete old
 environment list
 environment get child

@@ -66,6 +66,7 @@ class Draft(NamedTuple):
     approvals: frozenset = frozenset()      # (user, life)
     state: str = "open"
     scheduler: str | None = None
+    turn: int = 0           # orders the scheduled drafts by their times
 
 
 class Rollout(NamedTuple):

@@ -54,7 +54,7 @@ static void print_difference(const json_t *item)
     for (size_t i = 0; i < json_array_size(ops); i++)
         if (!is_shown_weight(item, json_array_get(ops, i)))
             print_op(json_array_get(ops, i));
-    if (!ops && !json_object_get(item, "text")) {
+    if ((!ops && !json_object_get(item, "text")) || jsonr_get_bool(item, "truncated")) {
         print_side(item, "from", '-');
         print_side(item, "to", '+');
     }

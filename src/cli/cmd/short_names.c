@@ -348,7 +348,8 @@ static int expand_arguments(struct options *o, enum name_kind kind, struct arena
         (strstr(o->verb->usage, "[PATH] [NAME=") && strchr(o->args[names->arg], '=')))
         return expand_name(o, kind, &none, arena);
     const char *word = verb_get_usage_suffix(o->verb, names->arg);
-    int end = memchr(word, '.', strcspn(word, " ")) ? o->n_args : names->arg + 1;
+    int count = names->count ? names->count : 1;
+    int end = memchr(word, '.', strcspn(word, " ")) ? o->n_args : names->arg + count;
     int status = EXIT_DONE;
     for (int i = names->arg; i < end && status == EXIT_DONE; i++)
         /* An empty name, as from an unset variable, must not become the project's prefix. */

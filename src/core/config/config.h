@@ -395,7 +395,8 @@ struct change {
     bool must_exist;  /* precondition: the key must exist */
     bool has_version; /* precondition: the key must be at `version` (the request's if_version) */
     int64_t version;
-    bool there; /* true if the key existed before the write */
+    bool there;           /* true if the key existed before the write */
+    bool undoes_schedule; /* It changes nothing now, but will after a scheduled draft. */
     /* The key's stored version. Valid only in the event loop iteration that planned the change. */
     const struct kv_version *before;
     int64_t restores; /* If a rollback writes a secret, this is the version that it copies. */
@@ -438,6 +439,7 @@ struct change_planner;
 struct draft_request;
 struct import;
 struct promotion;
+struct rename;
 struct service_changes;
 struct undo;
 struct change_set {
@@ -514,6 +516,9 @@ struct change_set {
     struct undo *undo;                /* NULL unless this is an undo */
     struct project_rollback *project; /* NULL unless this is the rollback of a project */
     struct secret_writes *secrets;    /* NULL unless the request may change secrets */
+    const struct rename *rename;      /* NULL unless a config is renamed */
+    /* Guards count every item as a change, because a scheduled draft may write its key first. */
+    bool ignores_values;
     bool only_lists; /* The changes are only listed, and not validated as a write. */
     /* `services` holds the request's changes to the service registry. It is NULL if there are none
      * or the endpoint accepts none. Other modules parse those changes, and put the store operations
@@ -676,6 +681,13 @@ bool import_key_is_protected_from_deletion(const struct import *import, struct s
 /* Converts c->import->document to c->import->file. Does not read the store. */
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 
+/* Moves a config in all environments, with the references to it and a schema of exactly its name. */
+struct rename {
+    struct span from, to;
+};
+enum err change_set_plan_rename(struct change_set *c, const struct kv *kv,
+                                struct arena *arena) MUST_CHECK;
+
 /* These make the transaction compare, and put, the fence key (guard/write_order.c). */
 void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
                                             struct arena *arena);
@@ -782,15 +794,20 @@ enum err flag_authorize_raw_write(const struct config_callbacks *callbacks, cons
  * draft also has a key under "confman/draft-due/", sorted by time, which the leader polls. */
 
 enum {
-    DRAFT_KEYS_MAX = 10000, /* store keys of all drafts: records, states and comments */
-    DRAFT_EVENTS_MAX = 200, /* comments and reviews per draft */
-    DRAFT_TEXT_MAX = 4000,  /* bytes per comment */
+    /* Store keys (records, states and comments) of all unfinished drafts, and separately of the
+     * finished ones that retention keeps. */
+    DRAFT_KEYS_MAX = 10000,
+    /* The keys of both kinds. This is reached only if drafts finish faster than they are removed. */
+    DRAFT_STORED_KEYS_MAX = 4 * DRAFT_KEYS_MAX,
+    DRAFT_COMMENTS_MAX = 200,                  /* comments and reviews per draft */
+    DRAFT_EVENTS_MAX = DRAFT_COMMENTS_MAX + 1, /* A full draft can still be rejected. */
+    DRAFT_TEXT_MAX = 4000,                     /* bytes per comment */
     DRAFT_TITLE_MAX = 200,
-    /* Limits of a draft that exceeds one transaction: its changes, and their keys and values. */
-    DRAFT_CHANGES_MAX = 10000,
-    DRAFT_BYTES_MAX = 4 << 20,
+    DRAFT_CHANGES_MAX = CHANGES_MAX,
+    DRAFT_RECORD_BYTES_MAX = 29 << 20, /* as JSON; it must fit into one record between regions */
+    DRAFT_NEIGHBORS_MAX = 20,          /* listed in a response */
 };
-#define DRAFT_LIMIT_MESSAGE "a draft can have 10,000 changes, of 4 MiB in total: split it"
+#define DRAFT_LIMIT_MESSAGE CHANGES_LIMIT_MESSAGE ", and so can a draft: split it"
 #define DRAFT_TIME_MAX 9999999999999 /* Unix time in ms: the year 2286 */
 
 enum draft_verb {
@@ -825,9 +842,12 @@ struct draft_request {
     struct span environment; /* if set, the draft must belong to this environment */
     struct span project;     /* if set, only drafts that change this project's names are listed */
     int64_t before, limit;
+    int64_t offset; /* of a page of the draft's changes, if `is_page` is set */
+    bool is_page;
+    bool rolls_out;   /* At its scheduled time, the draft starts a rollout. */
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
     int64_t revision; /* precondition on the draft's revision; 0 for none */
-    bool validated;   /* true once a large proposal has been validated in steps */
+    bool validated;   /* true once a large proposal or schedule has been validated in steps */
 };
 
 struct draft_event {
@@ -868,7 +888,13 @@ struct draft {
         struct span by, gate;
     } rollback;
     enum draft_state state;
-    int64_t at_ms;    /* scheduled publication time */
+    int64_t at_ms;  /* scheduled publication time; a rolling or published draft keeps it */
+    bool rolls_out; /* It was scheduled as a rollout. */
+    bool restores;  /* One of its changes had no effect when it was proposed (undoes_schedule). */
+    /* When this edit was first scheduled, or 0. It follows the scheduled drafts that were published
+     * from then on, as long as it was scheduled itself (change/draft_schedule.c). */
+    int64_t since_ms;
+    struct draft_predecessors *predecessors; /* those drafts; loaded on first use */
     bool forced, now; /* the options force=true and now=true, if it was scheduled with them */
     /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
      * older release scheduled the draft or started the rollout. */
@@ -879,6 +905,24 @@ struct draft {
     size_t n_events;
 };
 
+/* The other scheduled drafts that change one of a draft's keys, in the order of their times. */
+struct draft_neighbors {
+    int64_t earlier[DRAFT_NEIGHBORS_MAX], later[DRAFT_NEIGHBORS_MAX];
+    size_t n_earlier, n_later;
+    bool is_first; /* No draft at all is scheduled earlier. */
+    /* Why the draft would fail after the earlier ones, and why a later one would fail after it. */
+    const char *refusal, *warning;
+};
+/* Finds them for the time at_ms. `c` must hold the draft's changes, in their original order. */
+struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
+                                            int64_t at_ms, const struct kv *kv,
+                                            struct arena *arena);
+/* Sets `undoes_schedule` in the items that have no effect now, but whose key a scheduled draft other than
+ * `own` will change. Returns true if there are any. */
+bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv *kv,
+                             struct arena *arena);
+/* Returns the key of a stored draft's first change without parsing the others, or an empty span. */
+struct span draft_peek_first_key(const struct kv_version *record, struct arena *arena);
 /* Parses a key below KEYS_DRAFT_DUE. Returns false if it is malformed. */
 bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id);
 /* True if key version a was written after key version b. */
@@ -955,18 +999,17 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
  * malformed. `due` is the draft's schedule entry, a key under "confman/draft-due/".
  */
 int64_t draft_scheduled_time_ms(const struct kv_version *due);
-/*
- * Builds in c->txn the transaction that publishes a scheduled draft, to be submitted as the user
- * *author. Returns NULL on success, or the reason why the draft cannot be published.
- */
-const char *draft_build_publish_due_txn(struct change_set *c, const struct kv *kv,
-                                        const struct kv_version *due, struct arena *arena,
-                                        struct span *author);
+/* Makes `c` the request to publish a due draft, which must be planned and submitted as the user
+ * *author. Returns why the draft cannot be published, or NULL. c->draft stays NULL if the draft must
+ * wait for an earlier one. */
+const char *draft_request_due_publication(struct change_set *c, const struct kv *kv,
+                                          const struct kv_version *due, struct arena *arena,
+                                          struct span *author);
 /* Builds the transaction that records why a scheduled draft could not be published. */
 void draft_build_due_failure_txn(struct change_set *c, const struct kv *kv,
                                  const struct kv_version *due, const char *why,
                                  struct arena *arena);
 /* Builds up to max transactions that delete published or rejected drafts: those beyond the newest
- * `keep`, and those finished before before_ms. Returns the number of transactions. */
+ * `keep` or DRAFT_KEYS_MAX, and those finished before before_ms. Returns their number. */
 size_t draft_build_retention_txns(const struct kv *kv, int64_t before_ms, size_t keep,
                                   struct arena *arena, struct request *out, size_t max);

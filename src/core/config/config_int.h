@@ -302,9 +302,6 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key);
  * operator's emergency switch-off. If the drafts are too large to read, the result includes the key
  * prefix of all flags, which stands for every flag. */
 struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena);
-/* Returns the ID of another scheduled draft that will change a key of `c`, or 0. Sorts `c`. */
-int64_t draft_find_scheduled_rival(const struct kv *kv, const struct draft *own,
-                                   struct change_set *c, struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
  * change_set_check_versions. It keeps such a change if writing it would end a
  * running rollout of the key (see change_would_end_active_rollout). */

@@ -154,9 +154,10 @@ static void add_changes(struct action *a, const struct change_set *c)
 
 static const char *verb_of_keys(const struct action *a, const struct rest_call *rest)
 {
-    static const char *const by_route[] = {
-        [ROUTE_IMPORT] = "import", [ROUTE_ROLLBACK] = "roll_back", [ROUTE_PROMOTE] = "promote"
-    };
+    static const char *const by_route[] = { [ROUTE_IMPORT] = "import",
+                                            [ROUTE_ROLLBACK] = "roll_back",
+                                            [ROUTE_PROMOTE] = "promote",
+                                            [ROUTE_RENAME] = "rename" };
     if (rest && PICK(by_route, rest->route))
         return by_route[rest->route];
     if (rest && rest->access && rest->access->verb == ACCESS_USER_SET)

@@ -8,6 +8,8 @@
 #include "node/host/host.h"
 #include "node/migration/migration_int.h"
 
+enum { REST_BYTES_MAX = 4 << 20 }; /* of one draft, which is built in one loop iteration */
+
 struct ending {
     struct change_author author;
     const struct kv *kv;
@@ -51,7 +53,7 @@ static bool propose(struct ending *x, const struct kv_version **steps, size_t n)
         c.items[kept++] = *item;
     }
     c.n = kept;
-    if (c.n > DRAFT_CHANGES_MAX || bytes > DRAFT_BYTES_MAX ||
+    if (c.n > DRAFT_CHANGES_MAX || bytes > REST_BYTES_MAX ||
         change_list_items(&c, false, arena, &list) != ERR_OK)
         return false;
     c.list = list;
@@ -79,7 +81,7 @@ static size_t propose_first_steps(struct ending *x, const struct kv_version **st
     for (struct change_set c = { 0 }; count < n; count++) {
         read_steps(x, steps + count, 1, &c);
         bytes += kv_value(steps[count]).len;
-        if (count && (c.n > DRAFT_CHANGES_MAX || bytes > DRAFT_BYTES_MAX))
+        if (count && (c.n > DRAFT_CHANGES_MAX || bytes > REST_BYTES_MAX))
             break;
     }
     while (!propose(x, steps, count)) {

@@ -203,8 +203,8 @@ static void mark_all_drafted(struct recovery *r, const struct kv *kv, struct are
     struct span prefix = keys_prefix(KEYS_DRAFT);
     struct kv_page page;
     struct arena scratch;
-    CHECK(kv_page(kv, prefix, keys_prefix_end(KEYS_DRAFT), kv_revision(kv), DRAFT_KEYS_MAX, arena,
-                  &page) == ERR_OK);
+    CHECK(kv_page(kv, prefix, keys_prefix_end(KEYS_DRAFT), kv_revision(kv), DRAFT_STORED_KEYS_MAX,
+                  arena, &page) == ERR_OK);
     arena_open(&scratch, arena->alloc);
     for (size_t i = 0; i < page.n; i++) {
         struct draft d;

@@ -7,22 +7,42 @@
  * cannot publish the same draft twice.
  *
  * Drafts that are due together are ordered by time and ID. One that loses a race with another write
- * is retried after the others. */
+ * is retried after the others, but those that share a key with it wait. */
 #include "node/schedule/schedule.h"
 #include "base/check.h"
-#include "core/config/config.h"
+#include "core/config/change/planner.h"
 #include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
+#include "node/rollout/rollout.h"
 
 enum {
     DUE_RETRY_MS = 2000, /* delay before a draft whose proposal has failed is proposed again */
+    STEP_US = 1000,      /* the time for planning a large draft in one loop iteration */
+    /* That time doubles whenever other writes make the planner repeat work. After this many
+     * repetitions, the other due drafts get their turn. */
+    ROUNDS_MAX = 7,
     OLD_MAX = 64,        /* old drafts removed at once */
     OLD_SCAN_MS = 2000,  /* interval between scans for old drafts */
     /* Interval between scans for old drafts if the store has not changed since the last scan. */
     OLD_IDLE_SCAN_MS = 60000,
+};
+
+/* A due draft whose request is being prepared. That takes several loop iterations if the draft is
+ * large, or starts a rollout. */
+struct publication {
+    struct arena arena;
+    /* Its entry in the schedule, which every action that ends or moves the schedule writes. */
+    struct span due_key;
+    int64_t due_revision;
+    struct change_author asker;
+    struct config_callbacks world;
+    struct config_write_options consent;
+    struct change_set set;
+    struct change_planner *planner;
+    struct scheduled_rollout *rollout;
 };
 
 struct draft_scheduler {
@@ -30,6 +50,7 @@ struct draft_scheduler {
     struct node *node;
     /* The key at which the scan for due drafts continues; empty between scans. */
     struct buf cursor;
+    struct publication *current; /* may be NULL */
     int64_t retry_ms; /* Earliest time of the next scan. */
     /* If the pending proposal marks its draft as failed, the fields of the warning to log once it
      * commits. Otherwise empty. */
@@ -38,31 +59,41 @@ struct draft_scheduler {
     int64_t tidied_ms, tidied;
 };
 
-/* Builds and authorizes the publishing request in r. Returns NULL on success, or the reason for
- * rejecting it. */
-static const char *prepare_publish(struct node *n, struct change_set *c,
-                                   const struct kv_version *due, struct change_author *asker,
-                                   struct request *r)
+static const char *explain_refusal(const struct change_set *c, const struct change_outcome *out)
+{
+    if (c->n_faults)
+        return c->faults[0].detail;
+    if (out->kind != OUTCOME_RULE_VIOLATED)
+        return out->detail ? out->detail : err_native_text(out->err);
+    if (out->err == ERR_GUARD_ROLLOUT)
+        return "a guard now requires a rollout: start one with confman rollout start --draft";
+    return out->err == ERR_ROLLOUT_UNDER_WAY
+               ? "one of its keys is being rolled out"
+               : "what it would write is refused by a schema or a guard";
+}
+
+/* Validates and authorizes the planned transaction, as the request r. Returns NULL on success, or
+ * the reason for rejecting it. */
+static const char *prepare_write(struct node *n, struct publication *p, struct request *r)
 {
     const struct kv *kv = n->machine.kv;
+    struct change_set *c = &p->set;
+    struct change_author *asker = &p->asker;
     struct kv_txn guards;
     struct change_outcome out;
-    const char *why = draft_build_publish_due_txn(c, kv, due, &n->turn, &asker->author);
-    if (why)
-        return why;
-    *r = (struct request){ .type = REQUEST_TXN, .txn = c->txn };
+    *r = (struct request){ .type = REQUEST_TXN, .txn = c->txn, .basis = c->basis };
     enum err e = request_check(r, &n->turn);
     if (e == ERR_OK)
         e = authorize_request_as_change_author(asker, r);
     if (e != ERR_OK)
         return err_native_text(e);
+    if (p->planner)
+        config_txn_require_fence_key_unchanged(kv, &r->txn, &n->turn);
     config_validate_request(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
-    if (out.kind != OUTCOME_WRITES && out.err == ERR_GUARD_ROLLOUT)
-        return "a guard now requires a rollout: start one with confman rollout start --draft";
     if (out.kind != OUTCOME_WRITES)
-        return out.err == ERR_ROLLOUT_UNDER_WAY
-                   ? "one of its keys is being rolled out"
-                   : "what it would write is refused by a schema or a guard";
+        return explain_refusal(c, &out);
+    if (p->planner && !machine_puts_fence(r))
+        config_txn_add_fence(&r->txn, &n->turn);
     e = authorize_request_as_change_author(asker, r);
     /* With the highest auth revision, a change to another user does not outdate the write. */
     r->auth_revision = REQUEST_BY_NODE - 1;
@@ -72,6 +103,25 @@ static const char *prepare_publish(struct node *n, struct change_set *c,
     if (e == ERR_OK && replica_dry_run(n, r) == ERR_QUOTA_EXCEEDED)
         e = ERR_QUOTA_EXCEEDED;
     return e == ERR_OK ? NULL : err_native_text(e);
+}
+
+/* Returns why the draft cannot be published, or NULL. The request's type stays REQUEST_NONE if
+ * further steps are needed. */
+static const char *prepare_publish(struct node *n, struct publication *p, struct request *r)
+{
+    struct change_set *c = &p->set;
+    struct change_outcome out;
+    *r = (struct request){ .type = REQUEST_NONE, .author = p->asker.author };
+    if (c->draft->rolls_out) {
+        rollout_scheduled_prepare(n, &p->rollout, c, &p->arena, r, &out);
+        return out.kind == OUTCOME_WRITES ? NULL : explain_refusal(c, &out);
+    }
+    change_set_plan_and_build_txn(c, n->machine.kv, &p->arena, &out);
+    if (out.kind == OUTCOME_LARGE && !p->planner) {
+        p->planner = change_planner_open(c, &n->alloc);
+        return NULL;
+    }
+    return out.kind == OUTCOME_WRITES ? prepare_write(n, p, r) : explain_refusal(c, &out);
 }
 
 /* Builds the request that records on the draft why it was not published. */
@@ -103,17 +153,26 @@ static void on_replied(struct waiter *waiter, const struct reply *reply)
     node_schedule_immediate_loop_iteration(n);
 }
 
-static bool propose_draft(struct node *n, const struct kv_version *due)
+static void end_publication(struct node *n)
+{
+    struct publication *p = n->state.scheduler->current;
+    if (!p)
+        return;
+    if (p->planner)
+        change_planner_close(p->planner);
+    rollout_scheduled_close(p->rollout);
+    arena_close(&p->arena);
+    mem_free(&n->alloc, p, sizeof(*p));
+    n->state.scheduler->current = NULL;
+    node_schedule_immediate_loop_iteration(n);
+}
+
+/* Proposes the publication `r`, or else records the reason `why`. */
+static void propose_draft(struct node *n, const struct kv_version *due, struct request r,
+                          const char *why)
 {
     static const struct waiter_ops ops = { .replied = on_replied };
     struct draft_scheduler *s = n->state.scheduler;
-    struct change_author asker = { .node = n };
-    struct config_callbacks world = config_callbacks_as_author(&asker);
-    struct config_write_options consent = { 0 };
-    struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
-    struct request r;
-    change_set_init(&c, &n->turn);
-    const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
         prepare_failure(n, due, why, &r);
     s->waiter.ops = &ops;
@@ -122,13 +181,48 @@ static bool propose_draft(struct node *n, const struct kv_version *due)
     if (why)
         buf_format(&s->failure, "due=%s why=%s", slog_quote(arena_text(&n->turn, kv_key(due))),
                    slog_quote(why));
-    if (replica_propose(n, &r, NULL, 0) != ERR_OK)
-        return false;
+    if (replica_propose(n, &r, NULL, 0) != ERR_OK) {
+        buf_reset(&s->cursor);
+        return;
+    }
     replica_await_last_proposal(n, &s->waiter);
     static const char *const names[] = { "about_user", "reason" };
-    const struct span values[] = { asker.author, why ? span_text(why) : SPAN_NONE };
+    const struct span values[] = { s->current->asker.author, why ? span_text(why) : SPAN_NONE };
     audit_log_internal_write_with_fields(n, &r, "schedule", names, values, why ? 2 : 0);
-    return true;
+}
+
+static void try_to_publish(struct node *n, const struct kv_version *due)
+{
+    struct request r;
+    const char *why = prepare_publish(n, n->state.scheduler->current, &r);
+    if (!why && r.type == REQUEST_NONE) {
+        node_schedule_immediate_loop_iteration(n);
+        return;
+    }
+    propose_draft(n, due, r, why);
+    end_publication(n);
+}
+
+static void begin_publication(struct node *n, const struct kv_version *due)
+{
+    struct publication *p = n->state.scheduler->current = mem_zero(&n->alloc, sizeof(*p));
+    arena_open(&p->arena, &n->alloc);
+    p->due_key = arena_copy(&p->arena, kv_key(due));
+    p->due_revision = due->mod_revision;
+    p->asker.node = n;
+    p->world = config_callbacks_as_author(&p->asker);
+    p->set.world = &p->world;
+    p->set.consent = &p->consent;
+    p->set.now_ms = loop_wall_ms(n->loop);
+    change_set_init(&p->set, &p->arena);
+    const char *why =
+        draft_request_due_publication(&p->set, n->machine.kv, due, &p->arena, &p->asker.author);
+    if (why)
+        propose_draft(n, due, (struct request){ .type = REQUEST_NONE }, why);
+    if (why || !p->set.draft)
+        end_publication(n);
+    else
+        try_to_publish(n, due);
 }
 
 /* Returns the first schedule entry at or after the key `from`, or NULL if it is not due. */
@@ -152,15 +246,39 @@ static const struct kv_version *find_due(struct node *n, struct span from)
 static void publish_next_draft(struct node *n)
 {
     struct draft_scheduler *s = n->state.scheduler;
-    if (!s->cursor.len || s->waiter.waiting)
+    if (!s->cursor.len || s->waiter.waiting || s->current)
         return;
     const struct kv_version *due = find_due(n, buf_all(&s->cursor));
     buf_reset(&s->cursor);
-    if (due && propose_draft(n, due)) {
-        buf_span(&s->cursor, kv_key(due));
-        buf_u8(&s->cursor, 0);
-        node_schedule_immediate_loop_iteration(n);
+    if (!due)
+        return;
+    buf_span(&s->cursor, kv_key(due));
+    buf_u8(&s->cursor, 0);
+    begin_publication(n, due);
+}
+
+/* Continues the current publication. Returns false if there is nothing to do now. */
+static bool continue_publication(struct node *n)
+{
+    struct publication *p = n->state.scheduler->current;
+    if (!p || rollout_scheduled_is_counting(p->rollout))
+        return false;
+    const struct kv_version *due = find_due(n, p->due_key);
+    unsigned rounds = p->planner ? change_planner_rounds(p->planner) : 0;
+    if (!due || !span_equal(kv_key(due), p->due_key) || due->mod_revision != p->due_revision ||
+        rounds > ROUNDS_MAX) {
+        end_publication(n);
+        return true;
     }
+    bool is_planning = p->planner != NULL;
+    p->world = config_callbacks_as_author(&p->asker);
+    loop_spend(n->loop, STEP_US << rounds);
+    do
+        is_planning = is_planning && change_planner_step(p->planner, n->machine.kv);
+    while (is_planning && loop_left(n->loop));
+    if (!is_planning)
+        try_to_publish(n, due);
+    return true;
 }
 
 /* On the leader, starts a scan for due drafts. */
@@ -209,6 +327,7 @@ static bool open_scheduler(struct node *n)
 static void close_scheduler(struct node *n)
 {
     struct draft_scheduler *s = n->state.scheduler;
+    end_publication(n);
     buf_close(&s->cursor);
     buf_close(&s->failure);
     mem_free(&n->alloc, s, sizeof(*s));
@@ -229,8 +348,10 @@ static void on_tick(struct node *n)
 const struct subsystem schedule_subsystem = {
     .name = "schedule",
     .open = open_scheduler,
+    .end = end_publication,
     .close = close_scheduler,
     .runs_while_loading = true,
     .iteration = on_iteration,
+    .step = continue_publication,
     .tick = on_tick,
 };

@@ -1,5 +1,6 @@
 """Operations on configs. Those that take a list of names also take flags."""
 import json
+import re
 from typing import Any
 
 from lib.http_client import b64
@@ -103,6 +104,42 @@ class Delete(Step):
         key = store_key(self.env, self.name)
         return c.etcd("deleterange", key=b64(key),
                       range_end=b64(key[:-1] + "0" if key.endswith("/") else ""))
+
+
+class Rename(Step):
+    """Moves a config in all environments. The references to it change too."""
+    old: str
+    new: str
+    previews = True
+
+    @staticmethod
+    def pick(d, api):
+        return dict(old=d.stored(lambda name: not is_flag(name))[1], new=d.key())
+
+    def model(self, m):
+        if self.old == self.new or m.rollout or not any(self.old == x for _, x in m.values):
+            raise Skip
+        m.refuse(any(self.new == name for _, name in m.values), "the new name exists")
+        m.doubt(not m.may(self.who, "read", "default", self.old), "permission")
+        m.doubt(m.schemas or m.guards, "it may leave a schema or guard")
+        if any(name in m.schemas for name in (self.old, self.new)):
+            raise Skip      # The schema moves too.
+        writes = {}
+        for (env, name), value in m.values.items():
+            moved = value if not isinstance(value, str) else re.sub(
+                r"(\$\{(?:(?!secret:)[-\w]+:)?)%s\}" % re.escape(self.old), r"\g<1>%s}" % self.new,
+                value)
+            if name == self.old:
+                writes.update({(env, name): None, (env, self.new): moved})
+            elif moved != value:
+                writes[env, name] = moved
+        change(m, self.who, writes)
+
+    def rest(self, c):
+        return c.rest("POST", "rename", {"from": self.old, "to": self.new})
+
+    def cli(self, c):
+        return c.cli("config", "rename", self.old, self.new)
 
 
 class Apply(Step):

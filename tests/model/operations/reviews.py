@@ -43,6 +43,34 @@ def check_publication(m, who, name):
     return draft
 
 
+def neighbors(m, name: str) -> dict:
+    """The other scheduled drafts that change one of the draft's keys."""
+    return {other: draft for other, draft in m.drafts.items() if other != name and
+            draft.state == "scheduled" and draft.writes.keys() & m.drafts[name].writes.keys()}
+
+
+def check_turn(m, name: str) -> None:
+    """A scheduled draft waits for the earlier ones, except for changes that have a conflict."""
+    own = m.drafts[name]
+    for other in neighbors(m, name).values():
+        if own.state == "scheduled" and other.turn < own.turn:
+            is_intact = all(m.history.get(key, ()) == past for key, past in other.history.items())
+            (m.refuse if is_intact else m.doubt)(True, "an earlier schedule")
+
+
+def publish(m, name: str) -> None:
+    """The writes of a scheduled draft are no conflicts for those that are scheduled after it."""
+    own, before = m.drafts[name], dict(m.history)
+    m.write(own.writes)
+    for other, draft in neighbors(m, name).items() if own.state == "scheduled" else ():
+        followed = {key: m.history[key] for key in own.writes.keys() & draft.writes.keys()
+                    if draft.history[key] == before.get(key, ())}
+        if any(is_flag(key) for _, key in followed):
+            raise Skip      # Whether it may follow a switch depends on what its author knew.
+        m.drafts[other] = draft._replace(history=draft.history | followed)
+    m.drafts[name] = own._replace(state="published")
+
+
 class OnDraft(Step):
     of: str
 
@@ -146,9 +174,9 @@ class Publish(OnDraft):
         return dict(of=pick_draft(d))
 
     def model(self, m):
-        draft = check_publication(m, self.who, self.of)
-        m.write(draft.writes)
-        m.drafts[self.of] = draft._replace(state="published")
+        check_publication(m, self.who, self.of)
+        check_turn(m, self.of)
+        publish(m, self.of)
 
 
 class Schedule(OnDraft):
@@ -169,10 +197,11 @@ class Schedule(OnDraft):
 
     def model(self, m):
         draft = check_publication(m, self.who, self.of)
-        draft = draft._replace(scheduler=self.who)
-        m.doubt(any(name != self.of and other.state == "scheduled" and
-                    other.writes.keys() & draft.writes.keys() for name, other in m.drafts.items()),
-                "another draft is scheduled for the same key")
+        draft = draft._replace(scheduler=self.who,
+                               turn=1 + max(other.turn for other in m.drafts.values()))
+        m.doubt(not self.soon and any(is_flag(key) for _, key in draft.writes) and
+                any(other.state == "scheduled" for other in m.drafts.values()),
+                "it may undo an earlier draft's switch")
         m.drafts[self.of] = draft._replace(state="scheduled")
         if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:
             m.doubts, m.refusals = m.refusals, []
@@ -189,8 +218,7 @@ class Schedule(OnDraft):
         elif self.soon:
             if set(m.doubts) - {rules.OUTDATED}:
                 raise Skip      # It could be accepted now, and then be published or fail.
-            m.write(draft.writes)
-            m.drafts[self.of] = draft._replace(state="published")
+            publish(m, self.of)
 
     def time(self):
         self.due = time.time() + (1 if self.soon else 86400)
@@ -244,6 +272,8 @@ class StartRollout(Step):
             raise Skip      # It would only wait for the running one.
         if self.of:
             writes = check_publication(m, self.who, self.of).writes
+            if m.drafts[self.of].state == "scheduled":
+                raise Skip      # Later schedules would wait for the rollout, and follow it.
             m.drafts[self.of] = m.drafts[self.of]._replace(state="rolling")
         else:
             value = self.value if self.api == "rest" else as_text(self.value)

@@ -135,6 +135,26 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
         jsonw_put_bool(w, "truncated", true);
 }
 
+size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t first,
+                         const struct kv *kv, struct arena *arena)
+{
+    struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
+    size_t start = w->out->len, i = first;
+    jsonw_put_array(w, "items");
+    for (; i < c->n && i - first < CHANGES_TOLD_MAX &&
+           w->out->len - start < CHANGE_ANSWER_BYTES_MAX &&
+           budget.steps > DIFF_RESPONSE_STEPS_MAX / 2;
+         i++) {
+        budget = (struct diff_budget){ CHANGE_OPS_TOLD_MAX, budget.steps };
+        begin_item(w, &c->items[i]);
+        sides_write(w, c, kv, &c->items[i], &budget, arena);
+        secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    return i;
+}
+
 void change_plan_answer(const struct rest_call *call, const struct change_set *c,
                         const struct kv *kv, struct arena *arena, struct http_answer *out)
 {

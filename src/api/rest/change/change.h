@@ -32,6 +32,9 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                   struct arena *arena);
+/* Writes one page of a draft's "items", each with its values. Returns the index after the last. */
+size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t first,
+                         const struct kv *kv, struct arena *arena);
 void change_write_counts(struct jsonw *w, const struct change_set *c);
 /* Writes the field "warning" if the request has one, or if a rollout keeps clients from getting
  * the requested values. */

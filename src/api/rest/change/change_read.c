@@ -149,12 +149,17 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (a->call->route == ROUTE_DRAFTS)
         return take_of_list(a, name, value);
+    if (a->call->route == ROUTE_DRAFT && span_is(name, "offset")) {
+        a->c->draft->is_page = true;
+        *a->detail = "offset must be a number, as next_offset tells it";
+        return query_parse_int(value, 0, DRAFT_CHANGES_MAX, &a->c->draft->offset);
+    }
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail =
         "unknown query parameter; known are environment, dry_run, confirm and force; for a "
-        "change also as, title, if_plan and parts, and for a draft revision";
+        "change also as, title, if_plan and parts, and for a draft revision and offset";
     return ERR_BAD_REQUEST;
 }
 

@@ -56,7 +56,7 @@ static enum err read_proposal(struct change_set *c, struct jdoc *body, struct ar
 static enum err read_body(const struct http_request *http, struct change_set *c,
                           struct arena *arena, const char **detail)
 {
-    static const char *const members[] = { "text", "at", NULL };
+    static const char *const members[] = { "rollout", "text", "at", NULL };
     struct draft_request *d = c->draft;
     struct jdoc *body;
     struct span text = http->body.len ? arena_copy(arena, http->body) : SPAN("{}");
@@ -65,7 +65,9 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
         return e;
     if (d->verb == DRAFT_PROPOSE || d->verb == DRAFT_EDIT)
         return read_proposal(c, body, arena, detail);
-    e = change_members(body, members, arena, detail);
+    e = change_members(body, d->verb == DRAFT_SCHEDULE ? members : members + 1, arena, detail);
+    if (e == ERR_OK)
+        e = change_yes(body, "rollout", arena, &d->rolls_out, detail);
     if (e == ERR_OK)
         e = change_text(body, "text", DRAFT_TEXT_MAX, arena, &d->text, detail);
     if (e == ERR_OK && d->verb == DRAFT_SCHEDULE)
@@ -162,6 +164,8 @@ enum err draft_call(const struct http_request *http, struct arena *arena, struct
         e = read_path(http, call->part, d, detail);
     if (e == ERR_OK && call->returns && d->verb != DRAFT_PUBLISH)
         e = http_refuse(detail, ERR_BAD_REQUEST, "only :publish takes wait");
+    if (e == ERR_OK && d->is_page && d->verb != DRAFT_GET)
+        e = http_refuse(detail, ERR_BAD_REQUEST, "only GET takes offset");
     if (e == ERR_OK && call->route == ROUTE_DRAFT)
         e = read_match(http, d, detail);
     if (e == ERR_OK && d->verb != DRAFT_LIST && d->verb != DRAFT_GET && d->verb != DRAFT_DELETE)

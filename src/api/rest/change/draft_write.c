@@ -37,6 +37,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
         jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (state == DRAFT_SCHEDULED)
         jsonw_put_time(w, "publish_at", d->at_ms);
+    jsonw_put_bool_if_set(w, "rolls_out", state == DRAFT_SCHEDULED && d->rolls_out);
     rollout_write_redacted_reason(w, call, "why",
                                   state != d->state ? SPAN(DRAFT_SCHEDULER_ENDED) : d->why, arena);
 }
@@ -102,6 +103,60 @@ static void conflicts_write(struct jsonw *w, const struct change_set *c, const s
     jsonw_array_end(w);
 }
 
+static void ids_write(struct jsonw *w, const char *name, const int64_t *ids, size_t n)
+{
+    if (!n)
+        return;
+    jsonw_put_array(w, name);
+    for (size_t i = 0; i < n; i++)
+        jsonw_number(w, ids[i]);
+    jsonw_array_end(w);
+}
+
+/* A draft that is not scheduled yet can follow any scheduled one. */
+static void neighbors_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
+                            const struct draft *d, struct arena *arena)
+{
+    bool scheduled = d->state == DRAFT_SCHEDULED;
+    if (!scheduled && !(d->restores && d->state == DRAFT_OPEN))
+        return;
+    struct draft_neighbors x =
+        draft_find_neighbors(c, d, scheduled ? d->at_ms : INT64_MAX, kv, arena);
+    ids_write(w, "follows", x.earlier, x.n_earlier);
+    ids_write(w, "followed_by", x.later, x.n_later);
+}
+
+/* Writes a page of what publishing the draft would change. An offset counts all of the draft's
+ * changes in the order of their keys, so that writes between two pages cannot move one past it. */
+static void items_write(struct jsonw *w, struct change_set *c, const struct kv *kv,
+                        const struct draft *d, struct arena *arena)
+{
+    size_t offset = (size_t)c->draft->offset;
+    if (d->state == DRAFT_PUBLISHED)
+        return;
+    for (size_t i = 0; i < c->n; i++) /* if_version was asked for then, not now */
+        c->items[i].has_version = c->items[i].must_exist = false;
+    if (d->restores)
+        (void)draft_mark_restorations(c, d->id, kv, arena);
+    change_set_sort_by_key(c, arena);
+    struct change_set all = { .items = ARENA_ARRAY(arena, struct change, c->n + 1), .n = c->n };
+    for (size_t i = 0; i < c->n; i++)
+        all.items[i].key = c->items[i].key;
+    change_set_check_versions(c, kv, arena);
+    if (c->n_faults)
+        return;
+    if (!c->draft->is_page) {
+        change_write_counts(w, c);
+        change_set_write_impact_json(w, c, kv, arena);
+    }
+    size_t first = offset < all.n ? change_set_seek(c, all.items[offset].key) : c->n;
+    size_t end = change_write_page(w, c, first, kv, arena);
+    if (end == c->n)
+        return;
+    jsonw_put_bool(w, "truncated", true);
+    jsonw_put_number(w, "next_offset", (int64_t)change_set_seek(&all, c->items[end].key));
+}
+
 static void whole_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
                         struct draft *d, struct arena *arena)
 {
@@ -109,8 +164,12 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     c.items = NULL;
     c.n = c.cap = 0;
     draft_parse_changes(&c, d, arena);
-    draft_load_events(kv, d, arena);
     head_write(w, call, kv, d, arena);
+    if (c.draft->is_page) {
+        items_write(w, &c, kv, d, arena);
+        return;
+    }
+    draft_load_events(kv, d, arena);
     draft_write_earlier_authors_json(w, d, SPAN_NONE);
     struct auth_names holders = draft_key_holders(c.world, kv, d, arena);
     if (holders.n)
@@ -119,14 +178,8 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     jsonw_name(w, "changes");
     config_write_jdoc_as_json(w, d->changes);
     conflicts_write(w, &c, kv, d, arena);
-    for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
-        c.items[i].has_version = c.items[i].must_exist = false;
-    change_set_check_versions(&c, kv, arena);
-    if (!c.n_faults && d->state != DRAFT_PUBLISHED) {
-        change_write_counts(w, &c);
-        change_set_write_impact_json(w, &c, kv, arena);
-        change_write(w, &c, kv, arena);
-    }
+    neighbors_write(w, &c, kv, d, arena);
+    items_write(w, &c, kv, d, arena);
 }
 
 static void answer(const struct rest_call *call, const struct kv *kv, int status,
@@ -174,6 +227,7 @@ static int64_t id_of(struct span key)
 
 enum {
     STEP_BYTES = 256 << 10, /* A step ends after parsing this many bytes of hidden drafts. */
+    PEEK_COST_BYTES = 128,  /* Looking at a draft's first change counts as this much. */
     DENIED_KEY_MAX = 2 * CONFIG_KEY_MAX, /* Only a raw write can store a draft with a longer key. */
 };
 
@@ -258,6 +312,12 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         if (!l->final || why.id < l->lowest_examined) {
             l->final = false;
             l->lowest_examined = why.id;
+        }
+        /* Another team's draft nearly always shows that in its first change. */
+        struct span first = draft_peek_first_key(v, &scratch);
+        if (first.len && !config_caller_may_read(call->world, first)) {
+            skipped += l->final ? 0 : PEEK_COST_BYTES;
+            continue;
         }
         if (!load_if_readable(call, kv, &d, &why, &scratch)) {
             if (!l->final) {

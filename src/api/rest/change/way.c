@@ -104,10 +104,14 @@ enum err change_list_items(const struct change_set *c, bool pinned, struct arena
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_array(&w);
-    for (size_t i = 0; i < c->n && b.len <= JDOC_BYTES_MAX; i++)
+    for (size_t i = 0; i < c->n && b.len <= DRAFT_RECORD_BYTES_MAX; i++)
         write_item(&w, &c->items[i], pinned, arena);
     jsonw_array_end(&w);
-    enum err e = jdoc_read(arena_take(arena, &b), arena, out, &fault);
+    if (b.len > DRAFT_RECORD_BYTES_MAX) {
+        buf_close(&b);
+        return ERR_BODY_TOO_LARGE;
+    }
+    enum err e = jdoc_read_large(arena_take(arena, &b), arena, out, &fault);
     return e == ERR_OK && (*out)->n != c->n ? ERR_BODY_NOT_JSON : e;
 }
 
@@ -116,6 +120,10 @@ static struct span make_title(const struct rest_call *call, const struct change_
                               struct arena *arena)
 {
     const struct jdoc *first = &c->list->items[0];
+    if (c->rename)
+        return utf8_truncate(arena_format_span(arena, "Rename %.*s to %.*s",
+                                               SPAN_ARG(c->rename->from), SPAN_ARG(c->rename->to)),
+                             DRAFT_TITLE_MAX);
     const struct jdoc *ops = call->flag_switch;
     struct span op = ops && ops->n == 1 ? jdoc_get_text(ops->items, "op") : SPAN_NONE;
     bool deletes = true, same = true;
@@ -184,6 +192,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->log = planned->log;
     c->verb = planned->verb;
     c->promotion = planned->promotion;
+    c->rename = planned->rename;
     c->dry_run = planned->dry_run;
     c->digest = planned->digest;
     c->file_warnings = arena_copy(arena, planned->file_warnings);

@@ -67,8 +67,6 @@ static void print_heading(const json_t *d)
 
 static void print_ending(const json_t *d, bool approved, bool blocked)
 {
-    if (jsonr_get_bool(d, "truncated"))
-        print_template("all changes: confman draft show {id} --output json\n", d);
     if (strcmp(text_in(d, "state"), "published") == 0)
         print_template("Draft {id} is published.\n", d);
     else if (strcmp(text_in(d, "state"), "open") == 0 && !blocked) {
@@ -77,6 +75,14 @@ static void print_ending(const json_t *d, bool approved, bool blocked)
                        d);
         puts(approved ? cli_publish_option(d) : "");
     }
+}
+
+static void print_neighbors(const json_t *d, const char *field, const char *words)
+{
+    const json_t *ids = json_object_get(d, field);
+    for (size_t i = 0; i < json_array_size(ids); i++)
+        printf("%s draft %lld, which is scheduled to change the same key\n", words,
+               (long long)json_integer_value(json_array_get(ids, i)));
 }
 
 static void print_draft(const json_t *d)
@@ -93,7 +99,11 @@ static void print_draft(const json_t *d)
                jsonr_get_integer(d, "revision"));
     }
     if (text_in(d, "publish_at")[0])
-        printf("to be published at %s, by %s\n", text_in(d, "publish_at"), text_in(d, "state_by"));
+        printf("to be %s at %s, by %s\n",
+               jsonr_get_bool(d, "rolls_out") ? "rolled out" : "published",
+               text_in(d, "publish_at"), text_in(d, "state_by"));
+    print_neighbors(d, "follows", "it comes after");
+    print_neighbors(d, "followed_by", "it comes before");
     print_rollback(d);
     if (text_in(d, "why")[0])
         printf("why: %s\n", text_in(d, "why"));
@@ -127,6 +137,8 @@ static void print_draft(const json_t *d)
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
     cli_print_changes(d);
+    if (jsonr_get_bool(d, "truncated"))
+        print_template("all changes: confman draft show {id}\n", d);
     if (terminal_stdout_is_tty())
         print_ending(d, given >= (size_t)needed,
                      json_array_size(conflicts) || text_in(approvals, "blocked")[0]);
@@ -143,6 +155,45 @@ static int read_proposal(const struct options *o, struct cli_request *r)
     int status = cli_read_document(o, o->n_args - 1, &r->body);
     if (status == EXIT_DONE)
         short_names_expand_changes(o, &r->body);
+    return status;
+}
+
+/* Appends the remaining pages of the draft's items. Each must come from the same edit. */
+static int read_all_items(const struct options *o, json_t *d, struct arena *arena)
+{
+    int status = EXIT_DONE;
+    for (long long offset = jsonr_get_integer(d, "next_offset"); offset && status == EXIT_DONE;) {
+        json_t *page = NULL;
+        struct buf path;
+        buf_open(&path, arena->alloc);
+        buf_format(&path, "/v1/drafts/%lld?offset=%lld", jsonr_get_integer(d, "id"), offset);
+        status = door_read(o, "GET", &path, SPAN_NONE, &page);
+        buf_close(&path);
+        if (status == EXIT_DONE && (jsonr_get_integer(page, "edit") != jsonr_get_integer(d, "edit") ||
+                                    !json_object_get(page, "items")))
+            status = cli_error(EXIT_REFUSED, "the draft was edited or published meanwhile: show it again");
+        json_array_extend(json_object_get(d, "items"), json_object_get(page, "items"));
+        offset = jsonr_get_integer(page, "next_offset");
+        json_decref(page);
+    }
+    json_object_del(d, "next_offset");
+    json_object_del(d, "truncated");
+    return status;
+}
+
+static int run_show(const struct options *o, struct arena *arena)
+{
+    json_t *d = NULL;
+    int status = request_read(o, arena, &d);
+    if (status == EXIT_DONE)
+        status = read_all_items(o, d, arena);
+    if (status == EXIT_DONE && o->json) {
+        door_print(d, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE) {
+        print_with_warning(d);
+    }
+    json_decref(d);
     return status;
 }
 
@@ -199,6 +250,9 @@ static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
     .text = "only drafts in this state: open, scheduled, rolling, published, rejected or failed"
 };
+static const struct cli_option opt_rolls_out = { "rollout", OPTION_FLAG,
+                                                 .text = "start a rollout at that time",
+                                                 .excludes = "now" };
 static const struct cli_option opt_show_revision = {
     "revision", OPTION_NUMBER, "N",
     .text =
@@ -215,10 +269,8 @@ static const struct cli_verb draft_verbs[] = {
       .text = "create a draft from {\"title\", \"change_log\", \"changes\"}; - is standard input",
       .options = { &opt_file, &opt_environment, &opt_confirm, &opt_force, &opt_now },
       .would = "propose the changes in $1 as a draft" },
-    { "show ID", VERB_READS, .method = "GET", .path = "/v1/drafts/#1?revision",
-      .print = print_with_warning,
-      .text = "print a draft, and what publishing it now would "
-              "change",
+    { "show ID", VERB_READS, run_show, .method = "GET", .path = "/v1/drafts/#1?revision",
+      .text = "print a draft, and everything that publishing it now would change",
       .options = { &opt_show_revision } },
     { "edit ID JSON|FILE|-", VERB_WRITES, .names = { .kind = NAMES_FULL }, .method = "PUT",
       .path = "/v1/drafts/#1?confirm&force&revision&environment", .prepare = read_proposal,
@@ -244,9 +296,10 @@ static const struct cli_verb draft_verbs[] = {
                    &opt_wait },
       .would = "publish draft $1" },
     { "schedule ID TIME", VERB_WRITES, .method = "POST",
-      .path = "/v1/drafts/#1:schedule?force&revision", .body = "{at=$2}",
+      .path = "/v1/drafts/#1:schedule?force&revision", .body = "{at=$2, rollout}",
+      .patient = true,
       .print = print_with_warning, .text = "publish a draft at a time such as 2026-12-01T04:00:00Z",
-      .options = { &opt_show_revision, &opt_force, &opt_now },
+      .options = { &opt_show_revision, &opt_force, &opt_now, &opt_rolls_out },
       .would = "schedule draft $1 for $2" },
     { "cancel ID", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:cancel?revision",
       .print = print_with_warning, .text = "cancel the scheduled publication",
@@ -262,7 +315,7 @@ const struct cli_command draft_command = {
     .group = GROUP_CONFIGS,
     .summary = "propose, review and publish changes",
     .text = "a draft is a set of changes that is proposed, reviewed, and published as one "
-            "transaction, at once or at a scheduled time. FILE is {\"title\", \"change_log\", "
+            "revision, at once or at a scheduled time. FILE is {\"title\", \"change_log\", "
             "\"changes\"} as JSON or YAML; - is standard input",
     .example = "confman draft schedule 17 2026-12-01T04:00:00Z",
     .verbs = draft_verbs,

@@ -230,6 +230,16 @@ static int run_write(const struct options *o, struct arena *arena)
     return status;
 }
 
+static int run_rename(const struct options *o, struct arena *arena)
+{
+    struct cli_request r;
+    int status = request_open(o, arena, &r);
+    if (status == EXIT_DONE)
+        status = cli_run_bulk_write(o, &r.path, buf_all(&r.body));
+    request_close(&r);
+    return status;
+}
+
 /* ---- lists ---- */
 
 static void put_items(const struct options *o, struct table *t, const struct jdoc *items,
@@ -374,6 +384,9 @@ static const struct cli_option opt_type = {
 static const struct cli_option opt_retype = {
     "force", OPTION_FLAG, .text = "make the config a string if the value does not fit its type"
 };
+static const struct cli_option opt_unprotect = {
+    "force", OPTION_FLAG, .text = "rename it even if a schema or guard then no longer covers it"
+};
 static const struct cli_option opt_history_revision = { "revision", OPTION_NUMBER, "N",
                                                         .text = "list the versions at or before "
                                                                 "this revision" };
@@ -398,6 +411,13 @@ static const struct cli_verb config_verbs[] = {
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now, &opt_draft,
                    &opt_rollout, &opt_wait },
       .would = "delete config $1" },
+    { "rename OLD NEW", VERB_WRITES, run_rename,
+      .names = { NAMES_CONFIG, .arg = 1, .count = 2, .spans_environments = true }, .method = "POST",
+      .path = "/v1/rename?dry_run&confirm&force", .body = "{from=$1, to=$2, change_log}",
+      .text = "move a config in all environments, with the references to it, in one change",
+      .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_unprotect, &opt_now,
+                   &opt_draft },
+      .patient = true },
     { "history KEY", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1 },
       .text = "list the versions, newest first",
       .options = { &opt_environment, &opt_own, &opt_history_revision } },

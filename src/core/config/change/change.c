@@ -189,7 +189,7 @@ bool config_versions_have_same_value(const struct kv_version *a, const struct kv
 static void check_version(struct change_set *c, const struct change *x)
 {
     int64_t version = x->before ? kv_get_cumulative_version_number(x->before) : 0;
-    if (!x->has_version && !(x->must_exist && !version))
+    if (!x->has_version && !(x->must_exist && !version && !x->undoes_schedule))
         return;
     if (x->has_version && x->version == version)
         return;
@@ -294,7 +294,7 @@ struct rewriter {
 static bool must_rewrite(struct rewriter *r, const struct change_set *c, const struct change *x,
                          struct arena *arena)
 {
-    if (c->consent && c->consent->keeps_unchanged)
+    if (x->undoes_schedule || (c->consent && c->consent->keeps_unchanged))
         return true;
     if (x->deletes || r->when == REWRITE_NEVER)
         return false;
@@ -351,6 +351,8 @@ void change_set_drop_unchanged(struct change_set *c, const struct kv *kv, struct
 {
     bool names_keys = c->plan == change_set_plan_from_request_items || c->services || c->n_keys;
     c->so_before = c->unchanged;
+    if (c->as == CHANGE_AS_DRAFT && c->plan == change_set_plan_from_request_items)
+        (void)draft_mark_restorations(c, 0, kv, arena);
     drop_unchanged(c, kv, names_keys && !c->as ? REWRITE_FOR_KILL_SWITCHES : REWRITE_FOR_ROLLOUTS,
                    arena);
 }

@@ -275,7 +275,10 @@ static bool is_new(const struct closure *before, const struct dependency *d)
 /* Returns a digest of the dependencies that are new after the change. A dependency also counts as
  * new if its value comes from a different store key than before. Values that the change itself
  * writes are left out. The dependencies are sorted by name first, because members may find them in
- * different orders. */
+ * different orders.
+ *
+ * If an earlier scheduled draft will change the values first, today's say nothing about what is new.
+ * Then all dependencies count. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
 {
     struct arena *arena = after->impact->arena;
@@ -285,7 +288,8 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
         /* A "$ref" to a shared segment adds no other segment, as in the digests of release 0.4. */
         struct span name = d->name;
         bool optional = d->uncovered || (d->kind == LINK_FLAG && segment_strip_suffix(&name));
-        if (!is_new(before, d) || (optional && !d->source.len))
+        bool counts = after->impact->ignore_values ? !d->written : is_new(before, d);
+        if (!counts || (optional && !d->source.len))
             continue;
         struct span place =
             impact_build_config_or_flag_store_key(d->kind, d->environment, SPAN_NONE, arena);
@@ -315,10 +319,10 @@ static struct change_set effective_changes(const struct change_set *c, const str
                                            struct arena *arena)
 {
     struct config_callbacks *callbacks = ARENA_NEW(arena, struct config_callbacks);
-    struct change_set changed = { .world = callbacks };
+    struct change_set changed = { .world = callbacks, .ignores_values = c->ignores_values };
     callbacks->links = c->world->links;
     for (size_t i = 0; i < c->n; i++) {
-        if (!change_is_applied(&c->items[i], kv))
+        if (c->ignores_values || !change_is_applied(&c->items[i], kv))
             *change_set_add_item(&changed, arena) = c->items[i];
     }
     return changed;
@@ -547,8 +551,11 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         struct draft_event *v = &d->events[i];
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
-        if (!computed)
-            now = find_scope(c, kv, false, arena);
+        if (!computed) {
+            /* A rollout's changes lack those that had no effect at its start. */
+            struct change_set all = d->restores ? draft_stored_changes(c, d, arena) : *c;
+            now = find_scope(&all, kv, false, arena);
+        }
         computed = true;
         v->outdated = !span_equal(v->dependencies, now.digest) ||
                       (v->reached && !approval_covers(v->reached, &now.guarded, arena)) ||

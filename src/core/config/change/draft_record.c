@@ -1,12 +1,14 @@
 /* Reads a stored draft: its record, its state, and its comments and reviews. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/config/change/draft_int.h"
 
 static struct jdoc *parse_object(const struct kv_version *v, struct arena *arena)
 {
     struct jdoc *out;
     struct jdoc_fault error;
-    bool good = v && jdoc_read(kv_value(v), arena, &out, &error) == ERR_OK;
+    bool good = v && jdoc_read_large(kv_value(v), arena, &out, &error) == ERR_OK;
     return good && out->type == JDOC_OBJECT ? out : NULL;
 }
 
@@ -41,6 +43,9 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->marks = jdoc_member(record, SPAN("marks"));
     out->earlier_authors = jdoc_member(record, SPAN("earlier_authors"));
     out->key_holders = jdoc_member(record, SPAN("key_holders"));
+    out->restores = jdoc_get_bool(record, "restores");
+    out->predecessors = ARENA_NEW(arena, struct draft_predecessors);
+    out->predecessors->arena = arena;
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
     state = parse_object(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
@@ -49,6 +54,9 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     if (state) {
         out->at_ms = jdoc_get_uint(state, "at_ms", 0);
         out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
+        out->since_ms = jdoc_get_uint(
+            state, "since_ms", out->state == DRAFT_SCHEDULED ? kv_updated_ms(out->state_key) : 0);
+        out->rolls_out = jdoc_get_bool(state, "rolls_out");
         out->forced = jdoc_get_bool(state, "force");
         out->now = jdoc_get_bool(state, "now");
         out->why = jdoc_get_text(state, "why");
@@ -59,6 +67,56 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= DRAFT_CHANGES_MAX &&
            environment_name_is_valid(out->environment);
+}
+
+/* Returns the length of the JSON object that `text` starts with, or 0. */
+static size_t object_length(struct span text)
+{
+    size_t depth = 0;
+    bool in_string = false;
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t byte = text.data[i];
+        if (in_string && byte == '\\')
+            i++;
+        else if (byte == '"')
+            in_string = !in_string;
+        else if (!in_string && byte == '{')
+            depth++;
+        else if (!in_string && byte == '}' && depth-- <= 1)
+            return i + 1;
+    }
+    return 0;
+}
+
+/* The record is cut after its first change and closed again. If it was not written by put_record,
+ * the result is probably no JSON, and the caller must read all of it. */
+struct span draft_peek_first_key(const struct kv_version *record, struct arena *arena)
+{
+    struct span text = kv_value(record), name = SPAN(",\"changes\":[");
+    const uint8_t *at = text.len ? memmem(text.data, text.len, name.data, name.len) : NULL;
+    struct change_set c = { .n = 0 };
+    struct jdoc_fault fault;
+    struct jdoc *head;
+    if (!at)
+        return SPAN_NONE;
+    size_t start = (size_t)(at - text.data) + name.len;
+    text.len = start + object_length(span_from(text, start));
+    if (jdoc_read(ARENA_JOIN(arena, text, SPAN("]}")), arena, &head, &fault) != ERR_OK)
+        return SPAN_NONE;
+    struct draft d = { .changes = jdoc_get_typed(head, "changes", JDOC_ARRAY),
+                       .environment = jdoc_get_text(head, "environment") };
+    if (d.changes)
+        draft_parse_changes(&c, &d, arena);
+    return c.n && !c.n_faults ? c.items[0].key : SPAN_NONE;
+}
+
+int64_t draft_id_of_state_key(struct span key)
+{
+    struct span rest = span_from(key, keys_prefix(KEYS_DRAFT).len), state = SPAN("/state");
+    int64_t id;
+    bool is = rest.len == 16 + state.len && span_equal(span_from(rest, 16), state) &&
+              number_read(span_of(rest.data, 16), &id);
+    return is ? id : 0;
 }
 
 struct span draft_author(const struct kv *kv, const struct kv_version *v)

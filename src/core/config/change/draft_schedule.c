@@ -1,12 +1,19 @@
-/* Reads the schedule of drafts: when each is due, and which flags it will change. */
+/* The schedule of drafts: when each is due, what it will change, and which others it follows.
+ *
+ * Several scheduled drafts can change one key, as the start and the end of a sale do. They are
+ * published in the order of their times. So a draft follows every scheduled draft that is published
+ * while it is scheduled itself, and their writes are no conflicts. Nothing links the drafts: each
+ * can be canceled or moved, and any other write is still a conflict. */
 #include "base/check.h"
-#include "base/number.h"
+#include "base/format.h"
 #include "core/config/change/draft_approvals.h"
-#include "core/config/config_int.h"
+#include "core/config/change/draft_int.h"
 #include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
 
-/* Limit on the total size of the scheduled drafts that one request parses. */
-enum { SCHEDULED_BYTES_MAX = 4 << 20 };
+/* Limits on the total size of the scheduled drafts that a kill switch parses, and that any other
+ * request does. */
+enum { SCHEDULED_BYTES_MAX = 4 << 20, NEIGHBOR_BYTES_MAX = 32 << 20 };
 
 bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id)
 {
@@ -20,6 +27,132 @@ int64_t draft_scheduled_time_ms(const struct kv_version *due)
     int64_t at_ms, id;
     return draft_parse_schedule_key(kv_key(due), &at_ms, &id) ? at_ms : 0;
 }
+
+/* ---- the drafts that a draft has followed ---- */
+
+bool draft_was_published_on_schedule(const struct kv_version *state)
+{
+    return span_starts(kv_value(state), SPAN("{\"state\":\"published\",\"at_ms\":"));
+}
+
+bool draft_has_predecessors(const struct draft *d, const struct kv *kv)
+{
+    struct draft_predecessors *p = d->predecessors;
+    if (p->is_loaded || !d->since_ms)
+        return p->n > 0;
+    struct kv_range range = { .key = keys_prefix(KEYS_DRAFT),
+                              .range_end = keys_prefix_end(KEYS_DRAFT) };
+    struct kv_range_result all;
+    enum err e = kv_range(kv, &range, p->arena, &all);
+    CHECK(e == ERR_OK);
+    p->is_loaded = true;
+    p->scanned = all.n;
+    p->items = ARENA_ARRAY(p->arena, struct draft_predecessor, all.n + 1);
+    for (size_t i = 0; i < all.n; i++) {
+        const struct kv_version *v = all.items[i];
+        if (kv_updated_ms(v) >= d->since_ms && draft_was_published_on_schedule(v) &&
+            (d->state == DRAFT_SCHEDULED || draft_key_is_newer(d->state_key, v)))
+            p->items[p->n++] =
+                (struct draft_predecessor){ draft_id_of_state_key(kv_key(v)), v->mod_revision };
+    }
+    return p->n > 0;
+}
+
+/* Returns the ID of the predecessor that wrote `v`, or 0. */
+static int64_t find_writer(const struct draft *d, const struct kv *kv, const struct kv_version *v)
+{
+    for (size_t i = 0; draft_has_predecessors(d, kv) && i < d->predecessors->n; i++)
+        if (d->predecessors->items[i].revision == v->mod_revision)
+            return d->predecessors->items[i].id;
+    return 0;
+}
+
+static struct span mark_of(const struct draft *d, size_t i)
+{
+    bool has_mark = jdoc_is(d->marks, JDOC_ARRAY) && i < d->marks->n;
+    return has_mark && d->marks->items[i].type == JDOC_STRING ? d->marks->items[i].text : SPAN_NONE;
+}
+
+/* True if `v`, which is NULL for a missing key, is what the key of change i was at the proposal. */
+static bool is_base(const struct draft *d, size_t i, const struct kv_version *v)
+{
+    char mark[2 * NUMBER_TEXT_MAX];
+    int64_t then;
+    if (v && v->stamped)
+        return span_equal(mark_of(d, i), draft_version_mark(v, mark));
+    return jdoc_to_uint(&d->base->items[i], &then) && then == (v ? v->mod_revision : 0);
+}
+
+/* The same for the version before `v`, which the history no longer has. */
+static bool comes_after_base(const struct draft *d, size_t i, const struct kv_version *v)
+{
+    char number[NUMBER_TEXT_MAX + 1];
+    if (!v->tombstone && kv_is_creation(v))
+        return is_base(d, i, NULL);
+    size_t n = number_text((double)(kv_get_cumulative_version_number(v) - !v->tombstone), number);
+    number[n++] = '@';
+    return span_starts(mark_of(d, i), span_of(number, n));
+}
+
+/* True if only predecessors have written the key of change i since the proposal. Sets *base to the
+ * version of that time, or to NULL if there was none or it is no longer kept. */
+static bool trace_base(const struct draft *d, size_t i, const struct kv *kv, struct span key,
+                       const struct kv_version **base)
+{
+    const struct kv_version *v, *oldest = NULL;
+    *base = kv_get(kv, key, 0);
+    while (!is_base(d, i, *base)) {
+        *base = NULL;
+        if (!oldest && !kv_versions(kv, key, 0, &v, 1))
+            return false;
+        if (!find_writer(d, kv, v))
+            return false;
+        oldest = v;
+        if (!kv_versions(kv, key, oldest->mod_revision - 1, &v, 1))
+            return comes_after_base(d, i, oldest);
+        *base = v->tombstone ? NULL : v;
+    }
+    return true;
+}
+
+static bool switches_off(const struct change *x, struct arena *arena)
+{
+    return !x->deletes && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+           flagset_is_flag_switched_off(x->value, arena);
+}
+
+/* True if change i may follow the draft `switcher`, which switches its flag off. To switch the flag
+ * on, its author must have meant that: the other draft was there, and the change either switches on
+ * a flag that was off, or does nothing but restore the flag. */
+static bool may_follow_switch_off(const struct draft *d, size_t i, const struct change *x,
+                                  int64_t switcher, const struct kv *kv)
+{
+    struct arena *arena = d->predecessors->arena;
+    const struct kv_version *base;
+    if (switches_off(x, arena))
+        return true;
+    if (switcher > d->id || !trace_base(d, i, kv, x->key, &base))
+        return false;
+    if (!base)
+        return x->deletes && is_base(d, i, NULL);
+    return flagset_is_flag_switched_off(kv_value(base), arena) ||
+           (!x->deletes && span_equal(kv_value(base), x->value));
+}
+
+bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
+                                 const struct change *x)
+{
+    const struct kv_version *base, *now = kv_get(kv, x->key, 0);
+    if (is_base(d, i, now))
+        return false;
+    if (!trace_base(d, i, kv, x->key, &base))
+        return true;
+    return now && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
+           flagset_is_flag_switched_off(kv_value(now), d->predecessors->arena) &&
+           !may_follow_switch_off(d, i, x, find_writer(d, kv, now), kv);
+}
+
+/* ---- the changes that scheduled drafts will make ---- */
 
 /* Adds to `out` the key of the flag `name` in each ancestor of the environment. An empty `name`
  * adds the prefix of all flags.
@@ -36,14 +169,23 @@ static void add_inherited_flags(const struct kv *kv, const struct draft *d, stru
             (struct change){ .key = flagset_key(arena, chain[i], name), .before = d->record };
 }
 
-/* A walk over the changes that scheduled drafts will make. */
+/* A walk over those changes, in the order of their times. */
 struct walk {
     const struct kv *kv;
     struct arena *arena, scratch;
-    void (*visit)(struct walk *w, const struct draft *d, const struct change *x);
+    void (*visit)(struct walk *w, const struct draft *d, size_t i, const struct change *x);
     struct change_set *changes;
-    int64_t own, rival;
+    size_t bytes_max;
+    int64_t own, at_ms; /* the ID and the time of a draft that is left out */
+    bool only_earlier;  /* The walk ends at that time. */
+    bool saw_earlier;
+    void *context;
 };
+
+static bool is_earlier(const struct walk *w, int64_t at_ms, int64_t id)
+{
+    return at_ms < w->at_ms || (at_ms == w->at_ms && id < w->own);
+}
 
 /* Returns false if the drafts are too large to read them all. */
 static bool walk_scheduled_changes(struct walk *w)
@@ -56,25 +198,33 @@ static bool walk_scheduled_changes(struct walk *w)
     enum err e = kv_range(w->kv, &all, w->arena, &found);
     CHECK(e == ERR_OK);
     arena_open(&w->scratch, w->arena->alloc);
-    for (size_t i = 0; i < found.n && bytes <= SCHEDULED_BYTES_MAX; i++) {
+    for (size_t i = 0; i < found.n && bytes <= w->bytes_max; i++) {
         struct draft d = { .record = NULL };
-        struct change_set *c = ARENA_NEW(&w->scratch, struct change_set);
         int64_t at_ms, id;
-        if (draft_parse_schedule_key(kv_key(found.items[i]), &at_ms, &id) &&
-            draft_find(w->kv, id, &w->scratch, &d) && d.state == DRAFT_SCHEDULED)
+        if (!draft_parse_schedule_key(kv_key(found.items[i]), &at_ms, &id) || id == w->own)
+            continue;
+        if (w->only_earlier && !is_earlier(w, at_ms, id))
+            break;
+        w->saw_earlier |= is_earlier(w, at_ms, id);
+        struct change_set *c = ARENA_NEW(&w->scratch, struct change_set);
+        if (draft_find(w->kv, id, &w->scratch, &d) && d.state == DRAFT_SCHEDULED &&
+            (!w->changes->world ||
+             draft_effective_state(w->changes->world, w->kv, &d) == DRAFT_SCHEDULED))
             draft_parse_changes(c, &d, &w->scratch);
         for (size_t k = 0; k < c->n && k < d.base->n; k++)
             if (!draft_base_key_was_modified(&d, k, w->kv, &c->items[k]))
-                w->visit(w, &d, &c->items[k]);
-        bytes += d.record ? d.record->value_size : 0;
+                w->visit(w, &d, k, &c->items[k]);
+        bytes += d.predecessors ? d.record->value_size + d.predecessors->scanned : 0;
         arena_reset(&w->scratch);
     }
     arena_close(&w->scratch);
-    return bytes <= SCHEDULED_BYTES_MAX;
+    return bytes <= w->bytes_max;
 }
 
-static void add_scheduled_flag(struct walk *w, const struct draft *d, const struct change *x)
+static void add_scheduled_flag(struct walk *w, const struct draft *d, size_t i,
+                               const struct change *x)
 {
+    (void)i;
     struct span environment, name;
     if (span_starts(x->key, keys_prefix(KEYS_ENV)))
         add_inherited_flags(w->kv, d, span_from(x->key, keys_prefix(KEYS_ENV).len), SPAN_NONE,
@@ -90,7 +240,7 @@ static void add_scheduled_flag(struct walk *w, const struct draft *d, const stru
 
 struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena)
 {
-    struct walk w = { .kv = kv, .arena = arena, .visit = add_scheduled_flag };
+    struct walk w = { kv, arena, .visit = add_scheduled_flag, .bytes_max = SCHEDULED_BYTES_MAX };
     w.changes = ARENA_NEW(arena, struct change_set);
     /* The unread drafts could switch on any flag, so add the prefix that covers all flags. */
     if (!walk_scheduled_changes(&w))
@@ -98,18 +248,149 @@ struct change_set *draft_find_due_flags(const struct kv *kv, struct arena *arena
     return w.changes;
 }
 
-static void note_rival(struct walk *w, const struct draft *d, const struct change *x)
+/* ---- scheduled drafts that share keys ---- */
+
+/* Returns a walk whose `changes` are a sorted copy of those of `c`. Each one's `version` is its
+ * index in `c`. */
+static struct walk walk_beside(const struct change_set *c, int64_t own, int64_t at_ms,
+                               const struct kv *kv, struct arena *arena)
 {
-    if (d->id != w->own && change_set_find(w->changes, x->key) &&
-        draft_effective_state(w->changes->world, w->kv, d) == DRAFT_SCHEDULED)
-        w->rival = d->id;
+    struct walk w = { kv, arena, .bytes_max = NEIGHBOR_BYTES_MAX, .own = own, .at_ms = at_ms };
+    w.changes = ARENA_NEW(arena, struct change_set);
+    w.changes->world = c->world;
+    for (size_t i = 0; i < c->n; i++) {
+        struct change *x = change_set_add_item(w.changes, arena);
+        *x = c->items[i];
+        x->version = (int64_t)i;
+    }
+    change_set_sort_by_key(w.changes, arena);
+    return w;
 }
 
-int64_t draft_find_scheduled_rival(const struct kv *kv, const struct draft *own,
-                                   struct change_set *c, struct arena *arena)
+static bool has_schedule(const struct kv *kv)
 {
-    struct walk w = { .kv = kv, .arena = arena, .visit = note_rival, .changes = c, .own = own->id };
-    change_set_sort_by_key(c, arena);
+    return kv_has_keys(kv, keys_prefix(KEYS_DRAFT_DUE), keys_prefix_end(KEYS_DRAFT_DUE));
+}
+
+static void note_restoration(struct walk *w, const struct draft *d, size_t i,
+                             const struct change *x)
+{
+    struct change_set *c = w->context;
+    const struct change *own = change_set_find(w->changes, x->key);
+    (void)d, (void)i;
+    if (own && change_is_applied(own, w->kv) && !change_is_applied(x, w->kv))
+        c->items[own->version].undoes_schedule = true;
+}
+
+bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv *kv,
+                             struct arena *arena)
+{
+    size_t i = 0;
+    while (i < c->n && !c->n_faults && !change_is_applied(&c->items[i], kv))
+        i++;
+    if (i == c->n || c->n_faults || !draft_has_release_0_5(c) || !has_schedule(kv))
+        return false;
+    struct walk w = walk_beside(c, own, 0, kv, arena);
+    w.visit = note_restoration;
+    w.context = c;
     (void)walk_scheduled_changes(&w);
-    return w.rival;
+    while (i < c->n && !c->items[i].undoes_schedule)
+        i++;
+    return i < c->n;
+}
+
+static void note_awaited(struct walk *w, const struct draft *d, size_t i, const struct change *x)
+{
+    (void)i;
+    if (change_set_find(w->changes, x->key))
+        *(int64_t *)w->context = d->id;
+}
+
+int64_t draft_find_awaited(const struct change_set *c, const struct draft *d, const struct kv *kv,
+                           struct arena *arena)
+{
+    struct draft rolling;
+    int64_t id = 0;
+    for (size_t i = 0; i < c->n && c->world->rollouts; i++) {
+        const struct rollout *r = rollout_find_active_by_changed_key(
+            rollout_get_rollouts_still_in_effect(c->world->rollouts), c->items[i].key);
+        if (!r || r->plan.draft == id)
+            continue;
+        id = r->plan.draft;
+        if (draft_find(kv, id, arena, &rolling) && rolling.at_ms)
+            return id;
+    }
+    struct walk w = walk_beside(c, d->id, d->at_ms, kv, arena);
+    w.visit = note_awaited;
+    w.only_earlier = true;
+    w.context = &id;
+    id = 0;
+    (void)walk_scheduled_changes(&w);
+    return id;
+}
+
+struct neighbor_search {
+    struct draft_neighbors found;
+    /* For each change, the earlier draft that will leave its flag switched off, or 0. */
+    int64_t *switchers;
+    struct change_set inherited; /* the flags of ancestors that the draft will override */
+};
+
+static void add_neighbor(int64_t *ids, size_t *n, int64_t id)
+{
+    if (*n < DRAFT_NEIGHBORS_MAX && (!*n || ids[*n - 1] != id))
+        ids[(*n)++] = id;
+}
+
+static void note_neighbor(struct walk *w, const struct draft *d, size_t i, const struct change *x)
+{
+    struct neighbor_search *s = w->context;
+    const struct change *own = change_set_find(w->changes, x->key);
+    bool earlier = is_earlier(w, d->at_ms, d->id);
+    if (earlier && change_set_find(&s->inherited, x->key))
+        s->found.refusal = arena_format(w->arena,
+                                        "draft %lld is scheduled earlier to change a flag that "
+                                        "this one overrides with an older "
+                                        "copy: propose it again after that",
+                                        (long long)d->id);
+    if (!own)
+        return;
+    if (earlier) {
+        add_neighbor(s->found.earlier, &s->found.n_earlier, d->id);
+        int64_t *switcher = &s->switchers[own->version];
+        if (switches_off(x, &w->scratch))
+            *switcher = d->id;
+        else if (*switcher && may_follow_switch_off(d, i, x, *switcher, w->kv))
+            *switcher = 0;
+        return;
+    }
+    add_neighbor(s->found.later, &s->found.n_later, d->id);
+    if (switches_off(own, &w->scratch) && !may_follow_switch_off(d, i, x, w->own, w->kv))
+        s->found.warning = arena_format(
+            w->arena, "the later draft %lld will fail, because it would switch the flag on again",
+            (long long)d->id);
+}
+
+struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
+                                            int64_t at_ms, const struct kv *kv, struct arena *arena)
+{
+    struct neighbor_search s = { .switchers = ARENA_ARRAY(arena, int64_t, c->n + 1) };
+    struct walk w = walk_beside(c, d->id, at_ms, kv, arena);
+    struct span environment, name;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (!x->deletes && flagset_key_split(x->key, &environment, &name) && !kv_get(kv, x->key, 0))
+            add_inherited_flags(kv, d, environment, name, arena, &s.inherited);
+    change_set_sort_by_key(&s.inherited, arena);
+    w.visit = note_neighbor;
+    w.context = &s;
+    (void)walk_scheduled_changes(&w);
+    for (size_t i = 0; i < c->n; i++)
+        if (s.switchers[i] && !may_follow_switch_off(d, i, &c->items[i], s.switchers[i], kv))
+            s.found.refusal = arena_format(
+                arena,
+                "draft %lld is scheduled earlier to switch a flag off, and this one would switch "
+                "it on again: if you mean that, schedule a draft of confman flag enable",
+                (long long)s.switchers[i]);
+    s.found.is_first = !w.saw_earlier;
+    return s.found;
 }

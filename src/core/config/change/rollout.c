@@ -275,6 +275,22 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     return out->kind == OUTCOME_WRITES;
 }
 
+const char *rollout_why_unfit(const struct change *x, bool exists, struct arena *arena)
+{
+    bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
+    if (flag ? segment_is_key(x->key) : !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
+        return "a parent, a schema and a segment cannot be rolled out";
+    if (flag && x->deletes)
+        return "a rollout cannot delete a flag";
+    if (!flag || exists)
+        return NULL;
+    return key_error_message(x->key,
+                             "a rollout cannot create or delete a flag; first create it in this "
+                             "environment, as an unchanged copy if it is inherited, and switched "
+                             "off if it is new",
+                             arena);
+}
+
 static bool plan_changes(struct rollout_start *s, struct arena *arena, struct change_outcome *out)
 {
     const struct change_set *c = s->set;
@@ -284,19 +300,9 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
         const struct rollout *other = rollout_find_active_by_changed_key(
             rollout_get_rollouts_still_in_effect(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
-        if (flag ? segment_is_key(x->key) : !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
-            return refuse(out, ERR_ROLLOUT_INVALID,
-                          "a parent, a schema and a segment cannot be rolled out");
-        if (flag && x->deletes)
-            return refuse(out, ERR_ROLLOUT_INVALID, "a rollout cannot delete a flag");
-        if (flag && !x->before)
-            return refuse(out, ERR_ROLLOUT_INVALID,
-                          key_error_message(
-                              x->key,
-                              "a rollout cannot create or delete a flag; first create it in this "
-                              "environment, as an unchanged copy if it is inherited, and switched "
-                              "off if it is new",
-                              arena));
+        const char *why = rollout_why_unfit(x, x->before != NULL, arena);
+        if (why)
+            return refuse(out, ERR_ROLLOUT_INVALID, why);
         if (flag && x->before->mod_revision > s->first_revision &&
             flagset_is_flag_switched_off(kv_value(x->before), arena))
             return refuse(out, ERR_CONFLICT,

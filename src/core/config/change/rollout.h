@@ -24,6 +24,8 @@ struct rollout_start {
     bool needs_small_first_wave;
 };
 
+/* Returns why no rollout can make this change, or NULL. `exists` is true if its key does. */
+const char *rollout_why_unfit(const struct change *x, bool exists, struct arena *arena);
 /* Validates the changes as if they were written now, and builds the plan with the waves as
  * requested. The rollout can start if the outcome is OUTCOME_WRITES. */
 void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv,

@@ -629,9 +629,11 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     for (size_t i = 0; i < c->n; i++)
         txn->n_success += change_append_kv_ops(&without_log, &sorted.items[i], arena, &ops[i]);
     txn->success = ops;
-    *m = (struct impact){
-        .world = c->world ? c->world : &unrestricted, .kv = kv, .txn = txn, .arena = arena
-    };
+    *m = (struct impact){ .world = c->world ? c->world : &unrestricted,
+                          .kv = kv,
+                          .txn = txn,
+                          .arena = arena,
+                          .ignore_values = c->ignores_values };
     impact_find_values_affected_by_txn(m, 0, txn->n_success);
     return m;
 }

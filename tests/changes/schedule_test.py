@@ -1,0 +1,132 @@
+"""Scheduled drafts that follow each other, and those that start a rollout."""
+import time
+import unittest
+from typing import Any
+
+from lib.drafts import FAR_MS, approved, make_due, outcome
+from lib.node import Node, confman_only, wait_until
+from lib.projects import ProjectTest
+
+
+class SaleTest(ProjectTest):
+    def setUp(self) -> None:
+        self.key, self.flag = ("shop%s%s" % (x, self._testMethodName[5:]) for x in "/.")
+        self.approver = self.shop.rest["approver"]
+        self.shop.publish(dict(key=self.key, value=5, environment="default"))
+
+    def draft(self, at: int | None = None, **change: Any) -> str:
+        change = dict(dict(key=self.key, environment="prod"), **change)
+        draft = approved(self.shop, "txn?as=draft", [change])
+        if at is not None:
+            self.approver.post(draft + ":schedule", dict(at=FAR_MS + at))
+        return draft
+
+    def switch(self, op: str, at: int | None = None) -> str:
+        return self.draft(at, op=op, kind="flag", key=self.flag)
+
+    def due(self, draft: str) -> str:
+        make_due(self.approver, draft)
+        ended = outcome(self.approver, draft)
+        return ended.get("why", ended["state"])
+
+    def value(self) -> Any:
+        return self.approver.get("config/%s?environment=prod" % self.key)["value"]
+
+    def test_the_end_restores_todays_value(self) -> None:
+        for where in ("default", "prod"):
+            start, end = (self.draft(i, value=x, environment=where) for i, x in enumerate((50, 5)))
+            self.assertEqual(self.approver.get(end)["follows"], [int(start[7:])])
+            self.assertIn("before it", self.approver.expect(409, "POST", end + ":publish").text)
+            self.assertEqual((self.due(start), self.value()), ("published", 50))
+            self.assertEqual((self.due(end), self.value()), ("published", 5))
+
+    def test_the_end_deletes_the_override(self) -> None:
+        start, end = self.draft(1, value=50), self.draft(op="delete")
+        self.assertEqual(self.approver.get(end)["approvals"]["needed"], 1)
+        for verb, body in ((":schedule", dict(at=FAR_MS)), (":publish", {})):
+            self.assertIn("change nothing", self.approver.expect(409, "POST", end + verb, body).text)
+        self.approver.post(end + ":schedule", dict(at=FAR_MS + 2))
+        self.assertEqual([self.due(start), self.due(end), self.value()], ["published"] * 2 + [5])
+
+    def test_canceled_and_moved(self) -> None:
+        end, middle, start = (self.draft(at, value=x) for at, x in ((3, 0), (2, 20), (1, 50)))
+        self.approver.post(middle + ":cancel", {})
+        self.approver.post(start + ":publish", {})
+        self.approver.expect(409, "POST", middle + ":schedule", dict(at=FAR_MS))
+        self.assertEqual(self.approver.post(end + ":cancel", {})["conflicts"], [])
+        self.assertEqual((self.due(end), self.value()), ("published", 0))
+
+    def test_another_write_is_a_conflict(self) -> None:
+        start, end = self.draft(1, value=50), self.draft(3, value=0)
+        self.due(start)
+        self.shop.publish(dict(key=self.key, value=40, environment="prod"))
+        self.assertEqual(self.due(self.draft(value=30)), "published")
+        self.refused(409, "conflict", self.approver, "POST", end + ":publish")
+
+    def test_a_flag_stays_off_unless_that_is_undone(self) -> None:
+        flag = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=10)))
+        wider = self.draft(5, **flag, value=dict(percentage=50))
+        off = self.switch("switch_off")
+        self.assertIn("will fail", self.approver.post(off + ":schedule", dict(at=FAR_MS))["warning"])
+        late = self.draft(**flag, value=dict(percentage=60))
+        self.assertIn("switch it on again", self.approver.expect(
+            409, "POST", late + ":schedule", dict(at=FAR_MS + 9)).text)
+        on = self.switch("switch_on", 2)
+        self.assertEqual(self.due(off), "published")
+        self.assertTrue(self.approver.get(wider)["conflicts"])
+        self.assertEqual(self.approver.get(on)["conflicts"], [])
+        self.approver.post("txn", [dict(flag, op="switch_off")])
+        self.refused(409, "conflict", self.approver, "POST", on + ":publish")
+
+    def test_a_flag_is_on_for_the_sale(self) -> None:
+        self.shop.publish(dict(kind="flag", key=self.flag, environment="prod",
+                               value=dict(percentage=100, kill=True)))
+        on, off = self.switch("switch_on", 1), self.switch("switch_off", 2)
+        self.assertEqual([self.due(on), self.due(off)], ["published"] * 2)
+        path = "flags/%s?environment=prod" % self.flag
+        self.assertTrue(self.approver.get(path)["definition"]["kill"])
+
+    def test_a_schema_refuses_the_schedule(self) -> None:
+        draft = self.draft(value=50)
+        self.shop.rest["owner"].put("schemas/" + self.key, dict(maximum=10))
+        self.assertIn("would fail", self.approver.expect(
+            422, "POST", draft + ":schedule", dict(at=FAR_MS)).text)
+
+    def test_a_rollout_is_scheduled_and_awaited(self) -> None:
+        flag = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=10)))
+        self.root.put("guards/" + self.flag, dict(rollout=True, flags=True))
+        start, end = (self.draft(**flag, value=dict(percentage=x)) for x in (50, 20))
+        self.assertIn("--rollout", self.approver.expect(
+            409, "POST", start + ":schedule", dict(at=FAR_MS)).text)
+        self.assertIn("to be rolled out at", self.node.cli.must(
+            "draft", "schedule", end[7:], "2099-01-01T00:00:00Z", "--rollout",
+            user="shop-approver:pw"))
+        make_due(self.approver, start, rollout=True)
+        make_due(self.approver, end, rollout=True)
+        for draft, other in ((start, "scheduled"), (end, "rolling")):
+            rolling = outcome(self.approver, draft)
+            self.assertEqual(rolling["state"], "rolling", rolling.get("why"))
+            path = "rollouts/%d" % rolling["rollout"]
+            self.assertEqual(self.approver.get(path)["started_by"], "shop-approver")
+            self.assertEqual(self.approver.get(end)["state"], other)
+            wait_until(lambda path=path: self.root.ask("POST", path + ":next", {}) and
+                       self.root.get(path)["state"] == "done", 30, "the last wave")
+        self.assertEqual(self.approver.get(end)["state"], "published")
+
+
+@confman_only
+class DowntimeTest(unittest.TestCase):
+    def test_overdue_drafts_keep_their_order(self) -> None:
+        node = self.enterContext(Node(args=("--drafts-keep", "0")))
+        node.rest.put("config/k", dict(value=5))
+        at = int(time.time() * 1000) + 2000
+        for delay, value in ((2, 0), (0, 50), (1, 5)):
+            draft = node.rest.post("txn?as=draft", [dict(key="k", value=value)])["id"]
+            node.rest.post("drafts/%d:schedule" % draft, dict(at=at + delay))
+        node.stop()
+        wait_until(lambda: time.time() * 1000 > at + 2, 10, "their time")
+        node.start()
+        wait_until(lambda: not node.rest.get("drafts")["items"], 30, "their publication")
+        self.assertEqual([x["value"] for x in node.rest.get("history/k")["items"]], [0, 5, 50, 5])
