@@ -11,8 +11,8 @@ const leftSecrets = ({ secrets_left = [] }) =>
 
 /** @param {import("./scope.js").Project} project */
 export async function rollBackProject(project) {
-  const all = ["", "All, with the schemas"],
-    where = select("", [all, ...labelled(project, project.environments)], ""),
+  const environments = labelled(project, project.environments),
+    where = select("", [["", "All, with the schemas"], ...environments], ""),
     target = targetFields();
   let secrets = false;
   const also = checkbox(

@@ -101,6 +101,9 @@ REST = [
     *of_rest("TXN", "POST", "/v1/txn",
              dict(changes=[CHANGE, dict(JOINT, kind="register")]), WRITE,
              ("POST", "/v1/register", JOINT)),
+    *of_rest("TXN", "POST", "/v1/txn", dict(changes=[
+        CHANGE, dict(kind="secret", namespace="team", path="{t}", data=dict(a="w{n}"))]), WRITE,
+        SECRET),
     *of_rest("ROLLBACK", "POST", "/v1/rollback",
              dict(revision="{r}", key="{t}", environment="prod"), WRITE, CONFIG),
     *of_rest("PROMOTE", "POST", "/v1/promote",
@@ -220,6 +223,8 @@ REST = [
     *of_rest("SECRET", "PUT", *SECRET[1:], WRITE),
     *of_rest("SECRET", "POST", "/v1/secrets/{t}?namespace=team&action=patch",
              dict(data=dict(b="{n}")), WRITE, SECRET),
+    *of_rest("SECRET", "POST", "/v1/secrets/{t}?namespace=team&action=rollback", None, WRITE,
+             SECRET, SECRET),
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
     *of_rest("DATABASES", "GET HEAD", "/v1/databases", None, ROOT_ONLY),
     *of_rest("DATABASE", "GET HEAD DELETE", "/v1/databases/main", None, ROOT_ONLY),

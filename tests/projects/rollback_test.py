@@ -279,6 +279,8 @@ class SecretsTest(Case):
 
 
 class BackupTest(Case):
+    args = ("--history-keep", "1")
+
     def test_a_backup_outlives_the_history_and_the_keys(self):
         self.write(self.config("pool", 1), self.secret("dev/db", a="first"))
         then = self.moment()
@@ -286,6 +288,8 @@ class BackupTest(Case):
         backup = self.save()
         self.write(self.config("pool", 3), self.config("new", 1))
         self.run_as("owner", 0, "secret", "remove", "dev/db")
+        self.root.post("/v3/kv/compaction", dict(revision=self.revision(), physical=True))
+        self.assertIn("--from", self.roll_back(then, status=1).stderr)
         self.root.post(f"secrets?action=rotate&namespace={self.name}", {})
         self.root.post("seal/rotate", {})
         wait_until(lambda: (seal := self.root.get("seal"))["root_keys"] == 1 and

@@ -380,7 +380,7 @@ static bool writes_default(const struct rest_call *c)
     if (!set || set->undo || (set->environment.len && !span_is(set->environment, "default")))
         return false;
     if (c->route == ROUTE_IMPORT || c->route == ROUTE_ROLLBACK)
-        return !c->consent.restores_all && !set->project;
+        return !c->consent.restores_all;
     for (uint32_t i = 0; jdoc_is(set->list, JDOC_ARRAY) && i < set->list->n; i++) {
         const struct jdoc *item = &set->list->items[i];
         if (!change_item_is_service_registry_write(item) && !jdoc_get_text(item, "environment").len)

@@ -198,6 +198,10 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
     c->verb = "Roll back";
     call->consent.accepted = true;
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
+    if (e == ERR_BODY_TOO_LARGE)
+        return http_refuse(detail, e,
+                           "a rollback's request can have 8 MiB and about 65,000 keys of a backup; "
+                           "restore one environment at a time");
     if (e == ERR_OK && (jdoc_get(body, "undo") || jdoc_get(body, "batch")))
         return undo_call(body, arena, call, detail);
     if (e == ERR_OK && !jdoc_get(body, "project"))

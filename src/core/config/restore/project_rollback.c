@@ -268,6 +268,12 @@ enum err change_set_plan_project_rollback(struct change_set *c, const struct kv 
     if (from_history && !c->n_faults)
         e = change_set_plan_rollback(c, kv, arena);
     c->window.n_sections = 1 + c->n_scopes + r->secrets;
+    if (e == ERR_COMPACTED) {
+        refuse(&w, e,
+               "the project's history does not go back so far, so nothing was rolled back; name a "
+               "later point, or read the values from a backup with --from");
+        return ERR_OK;
+    }
     if (from_history || !section)
         return e;
     struct span prefix = prefix_of_section(&w, section);
