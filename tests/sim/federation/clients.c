@@ -6,7 +6,7 @@
 static const struct workload *const workloads[] = { &key_workload,     &config_workload,
                                                     &session_workload, &quorum_workload,
                                                     &access_workload,  &transit_workload,
-                                                    &secret_workload };
+                                                    &change_workload,  &secret_workload };
 enum { WORKLOADS = sizeof(workloads) / sizeof(*workloads), CLIENTS = WORKLOADS * REGIONS };
 
 static struct client clients[CLIENTS];

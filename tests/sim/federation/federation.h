@@ -1,19 +1,12 @@
 /* federation: declarations shared by the files of sim_federation, which runs three regions of whole
  * nodes in the simulated world. */
 #pragma once
-#include "../linear.h"
-#include "../world/world.h"
-#include "base/check.h"
-#include "base/format.h"
-#include "wire/jdoc/jdoc.h"
+#include "../world/http.h"
 
 enum { REGIONS = 3, ALL_REGIONS = (1 << REGIONS) - 1, ANY_REGION = -1 };
-enum { REST_PORT = 2379, PEER_PORT = 2380, VAULT_PORT = 8200 };
+enum { PEER_PORT = 2380 };
 
 /* ---- main.c ---- */
-
-extern struct arena memory; /* lives as long as one run */
-#define FORMAT(...) arena_format(&memory, __VA_ARGS__)
 
 /* Records that a property does not hold. The run goes on, so that it reports every property that is
  * broken, and fails at its end. */
@@ -23,58 +16,16 @@ __attribute__((format(printf, 2, 3))) void report(const char *property, const ch
 
 extern const char *const region_names[REGIONS];
 extern int members; /* of each region */
-extern struct host *client_host;
 
 void regions_create(int members_each); /* starts three clusters, which are not yet regions */
 struct host *member_of(int region, int index);
-struct host *any_member(int region); /* a running one, if there is one */
-void start_members(int region);      /* those that are down */
+void start_members(int region); /* those that are down */
 void block_link(int from, int to, bool blocked);
 void reset_link(int a, int b); /* breaks the connections between two regions */
 void delay_link(int from, int to, int64_t delay_us);
 void heal_links(void);
 void set_clock_error(struct host *h, int64_t error_us);
 void run_for(int64_t min_us, int64_t max_us);
-
-/* ---- http.c ---- */
-
-enum { NOT_SENT = -1, NO_ANSWER = 0 };
-
-struct query {
-    int region;
-    const char *line;    /* the method and the path */
-    const char *headers; /* complete lines, or NULL */
-    const char *body;    /* JSON, or NULL */
-    bool vault;          /* for Vault's API */
-    int64_t timeout_us;  /* 0 is longer than any timeout of the server */
-};
-
-/* Its contents live as long as the run. */
-struct response {
-    int status; /* also NOT_SENT or NO_ANSWER */
-    const char *body, *etag, *session;
-    const struct jdoc *json; /* NULL if the body is not JSON */
-};
-
-/* One request on a connection of its own. */
-struct exchange {
-    bool open, sent;
-    int fd;
-    struct buf in, out;
-    struct query query;
-    struct response response;
-    void (*done)(struct exchange *x); /* may be NULL */
-};
-
-void exchange_start(struct exchange *x, struct query q, void (*done)(struct exchange *x));
-/* Both run the world until they return. The second repeats the request while the region is
- * unavailable, for a limited time. */
-struct response ask_once(struct query q);
-struct response ask(struct query q);
-bool succeeded(const struct response *r);
-enum linear_outcome outcome_of(const struct response *r);         /* of a write */
-const char *text_at(const struct jdoc *object, const char *name); /* "" if it is missing */
-const char *to_base64(const char *text);
 
 /* ---- operator.c: what an operator does, through the API ---- */
 
@@ -119,7 +70,7 @@ struct workload {
     size_t (*check)(void); /* after healing; returns how many operations it has verified */
 };
 extern const struct workload key_workload, config_workload, session_workload, quorum_workload,
-    secret_workload, transit_workload, access_workload;
+    secret_workload, transit_workload, access_workload, change_workload;
 
 /* Sends the query to c->region. The operation ends when `then` sends nothing more. */
 void client_send(struct client *c, struct query q,

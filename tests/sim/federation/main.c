@@ -18,7 +18,6 @@ struct options {
     bool trace;
 };
 
-struct arena memory;
 static struct {
     const char *property, *text;
 } broken[PROPERTIES_MAX]; /* the first violation of each property */

@@ -132,14 +132,24 @@ void rejoin(int region)
 
 const struct jdoc *read_conflicts(int region)
 {
-    struct response r = ask((struct query){ region, .line = "GET /v1/conflicts?limit=1000" });
-    const struct jdoc *items = jdoc_get(r.json, "items");
-    if (!items || jdoc_get(r.json, "next_page_token"))
-        violated("%s does not list its conflicts on one page: %.200s", region_names[region],
-                 r.body);
-    for (uint32_t i = 0; i < items->n; i++)
-        workloads_on_conflict(&items->items[i]);
-    return items;
+    struct jdoc *all = ARENA_NEW(&memory, struct jdoc);
+    const char *token = "";
+    all->type = JDOC_ARRAY;
+    do {
+        const char *line = FORMAT("GET /v1/conflicts?limit=1000&page_token=%s", token);
+        struct response r = ask((struct query){ region, .line = line });
+        const struct jdoc *page = jdoc_get(r.json, "items"), *earlier = all->items;
+        if (!page)
+            violated("%s does not list its conflicts: %.200s", region_names[region], r.body);
+        all->items = ARENA_ARRAY(&memory, struct jdoc, all->n + page->n);
+        for (uint32_t i = 0; i < all->n + page->n; i++)
+            all->items[i] = i < all->n ? earlier[i] : page->items[i - all->n];
+        all->n += page->n;
+        token = text_at(r.json, "next_page_token");
+    } while (token[0]);
+    for (uint32_t i = 0; i < all->n; i++)
+        workloads_on_conflict(&all->items[i]);
+    return all;
 }
 
 bool restore_conflict(int region, const struct jdoc *conflict, bool force)
@@ -159,14 +169,16 @@ static bool awaits_review(const struct jdoc *conflict, int writer)
            (span_is(why, "expelled") || span_is(why, "moved"));
 }
 
-/* A restore writes an old value on purpose, so the keys whose order is checked are left out. */
+/* A restore writes one old value on purpose, so it leaves out the keys whose order is checked, and
+ * those that must change together. */
 void restore_all(int writer)
 {
     for (int r = 0; r < REGIONS; r++) {
         const struct jdoc *list = read_conflicts(r);
         for (const struct jdoc *c = list->items; c < list->items + list->n; c++)
             if (awaits_review(c, writer) &&
-                !span_starts(jdoc_get_text(c, "key"), SPAN("shared/ordered/")))
+                !span_starts(jdoc_get_text(c, "key"), SPAN("shared/ordered/")) &&
+                !strstr(text_at(c, "key"), "/bulk/"))
                 (void)restore_conflict(r, c, false);
     }
 }

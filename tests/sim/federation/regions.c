@@ -6,7 +6,6 @@
 
 const char *const region_names[REGIONS] = { "eu", "us", "ap" };
 int members;
-struct host *client_host;
 struct world_setup setup;
 
 static int64_t wan_delay_us, true_wall_us;
@@ -46,15 +45,6 @@ static void adjust_params(const struct host *h, struct params *p)
 struct host *member_of(int region, int index)
 {
     return &hosts[region * members + index];
-}
-
-struct host *any_member(int region)
-{
-    int first = (int)world_below((uint64_t)members);
-    for (int i = 0; i < members; i++)
-        if (member_of(region, (first + i) % members)->up)
-            return member_of(region, (first + i) % members);
-    return member_of(region, first);
 }
 
 void start_members(int region)

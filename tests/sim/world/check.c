@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include "base/arena.h"
 #include "base/check.h"
+#include "base/crc.h"
 #include "base/map.h"
 #include "node/replica/peer/peers_int.h"
 #include "node/replica/replica_int.h"
@@ -19,7 +20,7 @@ struct applied {
 };
 
 struct key_change {
-    struct key_change *next; /* of the same revision, another key */
+    struct key_change *next; /* of the same revision, another key with the same hash */
     int64_t revision;
     struct span key, value;
     bool deleted, seen; /* by a watcher */
@@ -39,7 +40,8 @@ struct lease {
 static struct arena arena;
 static struct map applied; /* by index, set_backs and cluster */
 static VEC(struct key_change *) changes;
-static struct map by_revision;
+static struct map by_revision_and_key;
+static struct map event_counts; /* by revision */
 static VEC(struct read) reads;
 static VEC(struct lease) leases;
 
@@ -47,13 +49,15 @@ void check_open(void)
 {
     arena_open(&arena, &world_heap);
     map_open(&applied, &world_heap);
-    map_open(&by_revision, &world_heap);
+    map_open(&by_revision_and_key, &world_heap);
+    map_open(&event_counts, &world_heap);
 }
 
 void check_close(void)
 {
     map_close(&applied);
-    map_close(&by_revision);
+    map_close(&by_revision_and_key);
+    map_close(&event_counts);
     VEC_CLOSE(&changes, &world_heap);
     VEC_CLOSE(&reads, &world_heap);
     VEC_CLOSE(&leases, &world_heap);
@@ -184,7 +188,8 @@ static void differs(const struct key_change *c, struct span value, bool deleted,
 static struct key_change *know(int64_t revision, struct span key, struct span value, bool deleted,
                                const char *who)
 {
-    struct key_change *first = map_get(&by_revision, (uint64_t)revision), *c = first;
+    uint64_t place = (uint64_t)revision << 32 | crc32c(0, key.data, key.len);
+    struct key_change *first = map_get(&by_revision_and_key, place), *c = first;
     while (c && !span_equal(c->key, key))
         c = c->next;
     if (c) {
@@ -198,7 +203,7 @@ static struct key_change *know(int64_t revision, struct span key, struct span va
                               .key = arena_copy(&arena, key),
                               .value = deleted ? SPAN_NONE : arena_copy(&arena, value),
                               .deleted = deleted };
-    map_set(&by_revision, (uint64_t)revision, c);
+    map_set(&by_revision_and_key, place, c);
     VEC_PUSH(&changes, &world_heap, c);
     return c;
 }
@@ -212,6 +217,19 @@ void check_event(int64_t revision, struct span key, struct span value, bool dele
 {
     know(revision, key, value, deleted, "a watch")->seen = true;
     counts[COUNT_WATCH_EVENTS]++;
+}
+
+void check_whole_revision(int64_t revision, size_t events)
+{
+    size_t *before = map_get(&event_counts, (uint64_t)revision);
+    if (before && *before != events)
+        violated("a watcher got %zu events of revision %lld, and another %zu", events,
+                 (long long)revision, *before);
+    if (before)
+        return;
+    before = ARENA_NEW(&arena, size_t);
+    *before = events;
+    map_set(&event_counts, (uint64_t)revision, before);
 }
 
 void check_read(int64_t revision, struct span key, struct span value, int64_t mod_revision)

@@ -133,6 +133,13 @@ static void stopped(struct host *h)
     h->generation++;
 }
 
+/* An entry that is applied in steps takes long, so that others come between. */
+bool host_is_slow(const struct host *h)
+{
+    return world_us < h->slow_until_us ||
+           (h->node && machine_is_bulk_delete_running(&h->node->machine));
+}
+
 static void turn(void *context, uint64_t generation)
 {
     struct host *h = context;
@@ -154,11 +161,11 @@ static void turn(void *context, uint64_t generation)
         stopped(h);
         return;
     }
-    /* An entry that is applied in steps takes long: others come between. */
-    bool works = machine_is_bulk_delete_running(&h->node->machine);
-    h->busy_us = world_us + world_between(1, works ? WORKING_US_MAX : TURN_US_MAX);
+    h->busy_us = world_us + world_between(1, host_is_slow(h) ? WORKING_US_MAX : TURN_US_MAX);
     h->lag_us = 0;
     check_turn(h);
+    if (setup.after_turn)
+        setup.after_turn(h);
     host_kick(h, loop_next_us(h));
 }
 

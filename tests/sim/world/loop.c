@@ -174,8 +174,7 @@ void loop_spend(struct loop *loop, int64_t us)
 bool loop_left(const struct loop *loop)
 {
     CHECK(loop->host == host_here);
-    bool works = host_here->node && machine_is_bulk_delete_running(&host_here->node->machine);
-    return !world_chance(works ? WORKING_LATE_PERCENT : LATE_PERCENT);
+    return !world_chance(host_is_slow(host_here) ? WORKING_LATE_PERCENT : LATE_PERCENT);
 }
 
 /* ---- sockets ---- */

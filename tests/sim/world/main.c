@@ -2,9 +2,10 @@
  * are used up.
  *
  *     sim_world [--seed N [--trace] [--history FILE]]
- *     sim_world [--first N] [--seeds COUNT | --seconds S] [--nodes N]
+ *     sim_world [--first N] [--seeds COUNT | --seconds S] [--nodes N] [--changes]
  *
- * Without --nodes the seed chooses 1, 3 or 5.
+ * Without --nodes the seed chooses 1, 3 or 5. Every third seed has large changes (changes.h), and
+ * with --changes every seed.
  */
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,6 +13,7 @@
 #include <time.h>
 #include "base/check.h"
 #include "node/host/host.h"
+#include "changes.h"
 #include "client.h"
 #include "fault.h"
 #include "operator.h"
@@ -22,7 +24,7 @@ struct options {
     uint64_t seed, seeds;
     int64_t seconds;
     int nodes;
-    bool trace;
+    bool trace, changes;
     const char *history;
 };
 
@@ -58,6 +60,17 @@ static void make_plan(void)
     setup.long_keys = world_chance(70) ? (size_t)world_between(1, 4) : 5000;
     setup.long_step = (size_t)world_between(1, 3);
     setup.checkpoint_percent = setup.checkpoint_bytes % 4 == 0 ? 50 : 0;
+}
+
+/* The other clients make room, so that such a seed takes no longer. */
+static void plan_for_changes(void)
+{
+    plan.clients = plan.clients > 2 ? 2 : plan.clients;
+    plan.watchers = 2;
+    plan.lessees = plan.fill_percent = 0;
+    plan.think_us = 300 * MS;
+    setup.checkpoint_bytes *= 2;
+    setup.segment_bytes = 16 << 20;
 }
 
 static void wait_for(bool (*done)(void), const char *what)
@@ -139,6 +152,8 @@ static void finish(const struct options *o)
     wait_for(operator_idle, "the operator is not done");
     wait_for(all_up, "not all nodes are up");
     clients_stop();
+    changes_stop();
+    wait_for(changes_idle, "a change still waits for an answer");
     wait_for(clients_idle, "a client still waits for an answer");
     clients_final();
     wait_for(clients_final_done, "not every node has answered");
@@ -148,6 +163,7 @@ static void finish(const struct options *o)
     wait_for(resolved, "a node does not tell its newest revision by DNS");
     check_end(kv_revision(hosts[0].node->machine.kv));
     check_history(o);
+    changes_check();
 }
 
 static void stop_all(void)
@@ -173,6 +189,9 @@ static void run(const struct options *o, uint64_t seed)
     world_open(seed, o->trace);
     check_open();
     make_plan();
+    bool has_changes = o->changes || seed % 3 == 2;
+    if (has_changes)
+        plan_for_changes();
     static const int sizes[] = { 1, 3, 3, 3, 5 };
     int n = sizes[world_below(sizeof(sizes) / sizeof(*sizes))];
     n = o->nodes ? o->nodes : n;
@@ -185,12 +204,15 @@ static void run(const struct options *o, uint64_t seed)
     watchers_open();
     lessees_open();
     dns_client_open();
+    if (has_changes)
+        changes_open();
     plan.replace = plan.replace && n_nodes > 1;
     operator_open();
     faults_open();
     world_run(world_between(5 * SECOND, 40 * SECOND));
     finish(o);
     stop_all();
+    changes_close();
     check_close();
     world_close();
     for (int i = 0; i < COUNTS; i++)
@@ -205,6 +227,11 @@ static bool read_options(int argc, char **argv, struct options *o)
         const char *value = i + 1 < argc ? argv[i + 1] : NULL;
         if (strcmp(argv[i], "--trace") == 0) {
             o->trace = true;
+            continue;
+        }
+        if (strcmp(argv[i], "--changes") == 0) {
+            o->changes = true;
+            world_program = "sim_world --changes";
             continue;
         }
         if (!value)
@@ -241,7 +268,7 @@ int main(int argc, char **argv)
     uint64_t done = 0;
     if (!read_options(argc, argv, &o)) {
         fprintf(stderr, "usage: sim_world [--seed N | --first N] [--seeds COUNT] [--seconds S] "
-                        "[--nodes N] [--trace] [--history FILE]\n");
+                        "[--nodes N] [--changes] [--trace] [--history FILE]\n");
         return 2;
     }
     for (; o.seconds ? time(NULL) - begun < o.seconds : done < o.seeds; done++)

@@ -4,6 +4,7 @@
 #include <string.h>
 #include "base/check.h"
 #include "wire/protobuf/etcd_pb.h"
+#include "changes.h"
 #include "client.h"
 
 enum { WATCHERS_MAX = 8, TEXT_MAX = 32, SILENCE_US = 5000000, RETRY_US = 300000 };
@@ -15,6 +16,7 @@ struct watcher {
     int64_t seen;       /* revision */
     bool created;
     int64_t partial; /* a revision that goes on in the next message; 0: none */
+    size_t events;   /* of the last revision so far */
     uint64_t attempt;
     int64_t heard_us;
 };
@@ -68,6 +70,15 @@ static void begin(void *context, uint64_t attempt)
     world_call(world_us + SILENCE_US, look, w, w->attempt);
 }
 
+/* Called when the last event of a revision has come. */
+static void end_revision(struct watcher *w, int64_t revision)
+{
+    if (!w->key[0])
+        check_whole_revision(revision, w->events);
+    if (w->number == 0)
+        changes_on_revision(revision);
+}
+
 /* All of a revision comes in one message, or in fragments that follow one another. */
 static void take_event(struct watcher *w, const struct pb_event *e, int64_t *last, bool *open)
 {
@@ -79,7 +90,12 @@ static void take_event(struct watcher *w, const struct pb_event *e, int64_t *las
     if (!all && (same || !span_is(e->kv->key, w->key)))
         violated("watcher %d of %s got %.*s", w->number, w->key, (int)e->kv->key.len,
                  (const char *)e->kv->key.data);
+    if (!same && *open)
+        end_revision(w, *last);
+    w->events = same ? w->events + 1 : 1;
     check_event(revision, e->kv->key, e->kv->value, e->type == 1);
+    if (w->number == 0)
+        changes_on_event(e->kv->key, e->kv->value, e->type == 1);
     *last = revision;
     *open = true;
 }
@@ -120,6 +136,8 @@ static void on_message(void *context, struct span message)
     if (r.n_events && last > r.header->revision)
         violated("watcher %d got revision %lld in an answer of revision %lld", w->number,
                  (long long)last, (long long)r.header->revision);
+    if (r.n_events && !r.fragment)
+        end_revision(w, last);
     if (r.n_events) {
         w->partial = r.fragment ? last : 0;
         w->seen = r.fragment ? last - 1 : last;

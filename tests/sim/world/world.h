@@ -101,7 +101,8 @@ struct host {
     struct block blocks; /* all its memory */
     char why[WHY_MAX];   /* the last error that it logged */
 
-    int64_t disk_slow_us; /* what a job takes more, at most */
+    int64_t slow_until_us; /* until then its turns are long, and leave much work for the next */
+    int64_t disk_slow_us;  /* what a job takes more, at most */
 };
 
 extern struct host *host_here;
@@ -116,7 +117,8 @@ void host_kill(struct host *h, bool power); /* of the process, or the machine */
 void host_stop(struct host *h);             /* SIGTERM; it takes a while */
 void host_freeze(struct host *h, int64_t for_us);
 void host_skew(struct host *h, int64_t rate_ppm);
-int64_t host_clock_us(const struct host *h);   /* monotonic */
+int64_t host_clock_us(const struct host *h); /* monotonic */
+bool host_is_slow(const struct host *h);
 void host_kick(struct host *h, int64_t at_us); /* its loop has something to do then */
 /* Runs call in the process of h. False: that was its end. */
 bool host_inside(struct host *h, void (*call)(struct host *h, void *context), void *context);
@@ -203,6 +205,8 @@ void check_turn(struct host *h);
 void check_written(int64_t revision, struct span key, struct span value, bool deleted);
 /* An event of a watch, of any watcher; times is how the world orders what watchers see. */
 void check_event(int64_t revision, struct span key, struct span value, bool deleted);
+/* A watcher of everything has got all of a revision, in so many events. */
+void check_whole_revision(int64_t revision, size_t events);
 /* A read of one key answered by the store at revision. mod_revision 0: absent. */
 void check_read(int64_t revision, struct span key, struct span value, int64_t mod_revision);
 /* A lease that nobody may see gone before until_us; moved by renewals; id 0 in return: too many. */
@@ -219,5 +223,6 @@ extern struct world_setup {
     size_t long_keys, long_step; /* of entries that are applied in steps */
     bool gates;                  /* of rollouts have addresses */
     void (*adjust)(const struct host *h, struct params *p); /* sets further parameters, or NULL */
+    void (*after_turn)(const struct host *h);               /* checks the node's state, or NULL */
 } setup;
 void world_params(const struct host *h, struct params *out, char *why);

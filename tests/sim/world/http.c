@@ -1,10 +1,28 @@
-/* An HTTP/1.1 client for the simulated network. */
+/* Requests and responses; see http.h. */
+#include "http.h"
 #include <stdlib.h>
 #include "base/text.h"
-#include "federation.h"
 #include "io/tcp/tcp.h"
 
 enum { READ_BYTES = 16 << 10, TIMEOUT_S = 12, PATIENCE_S = 60 };
+
+struct arena memory;
+struct host *client_host;
+
+struct host *any_member(int cluster)
+{
+    struct host *all[NODES_MAX];
+    size_t n = 0;
+    for (int i = 0; i < n_nodes; i++)
+        if (hosts[i].cluster == cluster)
+            all[n++] = &hosts[i];
+    CHECK(n > 0);
+    size_t first = world_below(n);
+    for (size_t i = 0; i < n; i++)
+        if (all[(first + i) % n]->up)
+            return all[(first + i) % n];
+    return all[first];
+}
 
 /* ---- responses ---- */
 
@@ -81,7 +99,7 @@ static void finish(struct exchange *x)
     const struct query *q = &x->query;
     if (!x->response.body)
         x->response = (struct response){ .status = x->sent ? NO_ANSWER : NOT_SENT, .body = "" };
-    trace("%s: %s %s -> %d %s", region_names[q->region], q->line, q->body ? q->body : "",
+    trace("%s: %s %.300s -> %d %.1000s", x->to->name, q->line, q->body ? q->body : "",
           x->response.status, x->response.body);
     x->open = false;
     tcp_close(x->fd);
@@ -114,10 +132,10 @@ static void on_timeout(void *context, uint64_t fd)
 
 void exchange_start(struct exchange *x, struct query q, void (*done)(struct exchange *))
 {
-    const struct host *to = any_member(q.region);
+    struct host *to = any_member(q.region);
     const char *body = q.body ? q.body : "";
     CHECK(!x->open);
-    *x = (struct exchange){ .open = true, .query = q, .done = done };
+    *x = (struct exchange){ .open = true, .to = to, .query = q, .done = done };
     buf_open(&x->in, &world_heap);
     buf_open(&x->out, &world_heap);
     buf_format(&x->out, "%s HTTP/1.1\r\nhost: %s\r\n%s%s", q.line, to->address,
