@@ -167,7 +167,7 @@ static enum err apply_txn(struct apply *a)
 
 static enum err apply_change(struct apply *a)
 {
-    if (basis_holds(a->machine->kv, a->request->basis, a->arena))
+    if (basis_holds(a->machine->kv, a->request->basis, &a->request->txn, a->arena))
         return apply_txn(a);
     a->reply->txn = (struct kv_txn_result){ .succeeded = false };
     return ERR_OK;

@@ -239,7 +239,7 @@ struct basis_range {
 };
 
 /* What the server has read to plan and validate a transaction. If a later revision has put or
- * deleted any of it, the transaction fails as if a compare had. Such a transaction has only puts
+ * deleted any of it, or may refer to what the transaction deletes, the transaction fails as if a compare had. Such a transaction has only puts
  * and deletes, up to CHANGE_OPS_MAX of them, and needs FEATURE_0_5. */
 struct request_basis {
     int64_t revision;
@@ -249,7 +249,8 @@ struct request_basis {
     size_t n_ranges;
 };
 uint32_t basis_hash(struct span key);
-bool basis_holds(const struct kv *kv, const struct request_basis *basis, struct arena *arena);
+bool basis_holds(const struct kv *kv, const struct request_basis *basis, const struct kv_txn *txn,
+                 struct arena *arena);
 
 /* Spans point into the request's memory (message or arena). */
 struct request {

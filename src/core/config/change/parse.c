@@ -122,14 +122,15 @@ const char *flagset_validate_shared_rules(struct span text, struct arena *arena)
     return NULL;
 }
 
-/* The request's own value changes too, because a draft stores that. */
+/* The request's own value changes too, because a draft stores that. A planner must find the request
+ * as it was each time that it runs. */
 static const char *complete_flag(struct change_parser *r)
 {
     struct jdoc *completed;
     struct jdoc_fault fault;
     const uint8_t *text = r->x->value.data;
     const char *why = flag_complete(r->c, r->kv, r->x, r->origin, r->arena);
-    if (why || r->x->value.data == text)
+    if (why || r->x->value.data == text || r->c->planner)
         return why;
     if (jdoc_read(r->x->value, r->arena, &completed, &fault) != ERR_OK)
         return fault.why;
