@@ -312,6 +312,7 @@ soak: all
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
 	@tests/run.sh heavy
 	@tests/py tests/model/run.py --fresh 200
+	@tests/py tests/model/run.py --fresh 6 --large-size 3000
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
 	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \

@@ -13,7 +13,7 @@ import confman
 
 VARIABLES = ("SIZE", "MODE", "URL", "CACHE_ON", "CACHE_TTL")
 # One write prints all variables, so a restart cannot leave half of them.
-PRINT = 'echo "%s"' % "|".join("$" + name for name in VARIABLES)
+PRINT = 'echo "%s|"$(env | grep ^BULK_)' % "|".join("$" + name for name in VARIABLES)
 
 
 def flatten(document, prefix=""):
@@ -72,7 +72,9 @@ class RunApplication:
 
     def read(self):
         for line in self.process.stdout:
-            found = {name: value for name, value in zip(VARIABLES, line[:-1].split("|")) if value}
+            *values, bulk = line.split("|")
+            found = {name: value for name, value in zip(VARIABLES, values) if value}
+            found.update(word.split("=") for word in bulk.split())
             self.first = found if self.first is None else self.first
             self.seen.append(found)
 

@@ -3,12 +3,13 @@ model about several, and takes one that succeeds or that exactly one rule refuse
 import collections
 import random
 
-from model.state import PROJECTS, REFUSED_SIZE, UNKNOWN, Skip, own_secret
+from model.state import PROJECTS, REFUSED_SIZE, UNKNOWN, Skip, is_bulk, own_secret
 from model.step import OPERATIONS
 
 CANDIDATES = 12
 ACCEPTED_SHARE = 0.5
 URGENCY = 4
+LARGE_SIZE = 140    # the most configs in a large change
 USERS = {   # who works in each area; the others are outsiders there
     "shop": ("vera", "dan", "amy", "olga", "olga", "shop--ci", "shop--ci", "shop--job"),
     "shop-eu": ("eve", "dan"),
@@ -23,8 +24,9 @@ USUAL_VALUES = {"size": NUMBERS, "mode": WORDS, "url": None, "cache/on": (True, 
 class Draw(random.Random):
     """The argument of each operation's pick(). `m` is the state, and `area` a project or misc."""
 
-    def __init__(self, seed, only=()):
+    def __init__(self, seed, only=(), large_size=LARGE_SIZE):
         super().__init__(seed)
+        self.large_size = large_size
         self.m, self.area, self.number = None, "shop", 0
         self.seen = collections.Counter()
         # Each seed stresses other operations and areas, so that rare combinations meet.
@@ -57,13 +59,14 @@ class Draw(random.Random):
     def stored(self, wanted=lambda name: True):
         """Returns the (environment, name) of a config or flag of the area."""
         return self.one([key for key in self.m.values if wanted(key[1]) and
-                         key[1].startswith((self.area + "/", self.area + "."))])
+                         key[1].startswith((self.area + "/", self.area + ".")) and
+                         not is_bulk(key[1])])
 
     def secret(self):
         return own_secret(self.area, self.choice(("dev", "prod")))
 
     def value(self, key):
-        usual = USUAL_VALUES[key.split("/", 1)[1]]
+        usual = NUMBERS if is_bulk(key) else USUAL_VALUES[key.split("/", 1)[1]]
         if self.chance(0.1):
             return self.choice((*NUMBERS, *WORDS, True))
         if usual and not (usual is WORDS and self.chance(0.2)):

@@ -54,6 +54,14 @@ def read_keys(world):
         base64.b64decode(kv["key"]).decode("latin-1"): kv["mod_revision"] for kv in found["kvs"]}
 
 
+def list_configs(world, query):
+    items, token = [], ""
+    while token is not None:
+        page = world.root.get(f"config?{query}&page_size=1000&page_token={token}")
+        items, token = items + page["items"], page.get("next_page_token") or None
+    return items
+
+
 # ---- A change is whole or absent, and changes only what it names. ----
 
 @promise()
@@ -75,7 +83,7 @@ def configs_and_flags_are_as_written(world, step):
     found = {}
     for env in {key.split("/")[2] for key in step.new_keys
                 if key.startswith(("confman/config/", "confman/flag/"))}:
-        for item in world.root.get(f"config?own=true&environment={env}")["items"]:
+        for item in list_configs(world, f"own=true&environment={env}"):
             found[env, item["key"]] = item["value"]
         for item in world.root.get(f"flags?own=true&environment={env}")["flags"]:
             flag = item["definition"]
@@ -248,7 +256,7 @@ def every_environment_loads(world, step):
     m = world.m
     for env in m.parents:
         prefix = "" if env in ("dev", "prod") else "misc/"
-        items = world.root.get(f"config?resolve=true&environment={env}&prefix={prefix}")["items"]
+        items = list_configs(world, f"resolve=true&environment={env}&prefix={prefix}")
         expect_equal("the resolved configs",
                      {(env, item["key"]): item.get("unresolved", item["value"]) for item in items},
                      {(env, name): m.resolve(env, name) for name in m.names(env)

@@ -18,7 +18,7 @@ if __name__ == "__main__":
     del sys.path[0]     # This folder's modules are imported as the package `model`.
 
 from lib.node import WAIT_MIN_SECONDS
-from model.generator import Draw
+from model.generator import LARGE_SIZE, Draw
 from model.operations.waiting import Wait
 from model.promises import PROMISES, Outcome, a_refusal_writes_nothing, read_keys
 from model.rules import settle
@@ -120,8 +120,8 @@ def play(steps, patience=WAIT_MIN_SECONDS):
     return result
 
 
-def play_seed(seed, n_steps=STEPS, only=(), patience=WAIT_MIN_SECONDS):
-    draw = Draw(seed, only)
+def play_seed(seed, n_steps=STEPS, only=(), patience=WAIT_MIN_SECONDS, large_size=LARGE_SIZE):
+    draw = Draw(seed, only, large_size)
     return play(lambda world: itertools.chain((draw.next_step(world.m) for _ in range(n_steps)),
                                               [Wait("root", "rest")]), patience)
 
@@ -146,7 +146,7 @@ def report(seed, result):
 
 
 def try_seed(seed, options):
-    result = play_seed(seed, options.steps, options.only, options.patience)
+    result = play_seed(seed, options.steps, options.only, options.patience, options.large_size)
     if not result.violation:
         return result.counts, None
     return result.counts, (report(seed, result) if options.shrink else
@@ -162,6 +162,8 @@ def parse_arguments():
     parser.add_argument("--steps", type=int, default=STEPS, help="the length of each seed")
     parser.add_argument("--only", type=lambda text: text.split(","), default=(),
                         help="draw only these operations, such as Set,Rollback")
+    parser.add_argument("--large-size", type=int, default=LARGE_SIZE, metavar="N",
+                        help="the most configs in a large change")
     parser.add_argument("--jobs", type=int, default=(os.cpu_count() or 1) + 1)
     parser.add_argument("--patience", type=float, default=WAIT_MIN_SECONDS, metavar="SECONDS",
                         help="how long to wait for an event")

@@ -104,6 +104,11 @@ def is_flag(name):
     return "/" not in name
 
 
+def is_bulk(name):
+    """Whether it is one of the many configs that large changes write."""
+    return "/bulk/" in name
+
+
 def as_text(value):
     return value if isinstance(value, str) else json.dumps(value)
 

@@ -1,6 +1,6 @@
 """Importing this package fills the table of operations."""
 from model.operations import (access, configs, directories, flag_environments, flag_writes, flags,
-                              public, restore, reviews, secrets, segments, settings, waiting)
+                              large, public, restore, reviews, secrets, segments, settings, waiting)
 
 __all__ = ["access", "configs", "directories", "flag_environments", "flag_writes", "flags",
-           "public", "restore", "reviews", "secrets", "segments", "settings", "waiting"]
+           "large", "public", "restore", "reviews", "secrets", "segments", "settings", "waiting"]

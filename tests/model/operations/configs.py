@@ -5,7 +5,7 @@ from typing import Any
 
 from lib.http_client import b64
 from model.rules import change, differing, keep_type, switches_on, written
-from model.state import Flag, Skip, area_of, as_text, is_flag, same
+from model.state import Flag, Skip, area_of, as_text, is_bulk, is_flag, same
 from model.step import Step
 from model.world import Caller, expect_equal, store_key
 
@@ -299,7 +299,8 @@ class Rollback(Step):
         if d.chance(0.3):
             return dict(name=d.area + "/", env=d.env(), changes_ago=d.choice((1, 2, 5)),
                         draft=d.draft())
-        env, name = d.one([key for key, versions in d.m.history.items() if len(versions) > 1])
+        env, name = d.one([key for key, versions in d.m.history.items()
+                           if len(versions) > 1 and not is_bulk(key[1])])
         d.area = name.replace(".", "/").split("/")[0]
         return dict(name=name, env=env, draft=d.draft(0.2))
 

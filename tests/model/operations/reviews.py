@@ -10,6 +10,7 @@ from model.state import APPS, Rollout, Skip, area_of, as_text, is_flag
 from model.step import OPERATIONS, Step
 from model.world import Abandon, Violation
 
+ROLLOUT_CHANGES_MAX = 120
 OPEN = ("open", "scheduled")
 # These may have passed by the time for which a draft is scheduled.
 PASSING = ("quota", "schema", "size", "reference", "reference in a rollout", "being rolled out")
@@ -274,6 +275,7 @@ class StartRollout(Step):
             writes = check_publication(m, self.who, self.of).writes
             if m.drafts[self.of].state == "scheduled":
                 raise Skip      # Later schedules would wait for the rollout, and follow it.
+            m.refuse(len(writes) > ROLLOUT_CHANGES_MAX, "too many changes")
             m.drafts[self.of] = m.drafts[self.of]._replace(state="rolling")
         else:
             value = self.value if self.api == "rest" else as_text(self.value)

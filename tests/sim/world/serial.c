@@ -140,16 +140,43 @@ static int written_by(const struct change_request *r, const struct state *before
     return r->values[slot] == UNTOUCHED ? now : r->values[slot] | (now & SWITCHED_OFF);
 }
 
-/* Returns the first slot that the request does not explain, or -1. */
-static int find_difference(const struct change_request *r, const struct state *before,
-                           const struct state *after)
+static bool is_large(const struct state *before, const struct state *after)
+{
+    int changed = 0;
+    for (int e = 0; e < ENVIRONMENTS; e++)
+        for (int slot = 0; slot < SLOTS; slot++)
+            changed += before->values[e][slot] != after->values[e][slot];
+    return changed > TXN_CHANGES_MAX;
+}
+
+/* Returns the first slot that the request does not explain, or -1, if it is planned on the state
+ * `planned`. What it changes must not have been written since. */
+static int find_difference(const struct change_request *r, const struct state *planned,
+                           const struct state *before, const struct state *after)
 {
     int e = r->environment;
-    for (int slot = 0; slot < SLOTS; slot++)
-        if (after->values[e][slot] != written_by(r, before, slot) ||
+    for (int slot = 0; slot < SLOTS; slot++) {
+        int seen = planned->values[e][slot], wanted = written_by(r, planned, slot);
+        int was = before->values[e][slot], is = after->values[e][slot];
+        if ((wanted == seen ? is != was : is != wanted || was != seen) ||
             after->values[!e][slot] != before->values[!e][slot])
             return slot;
+    }
     return -1;
+}
+
+/* Like find_difference, for a request that has made `after` of the state at `revision`. A large one
+ * must be planned on just that state. A small one may take its place before concurrent writes of
+ * keys that it does not change. */
+static int find_unexplained(const struct change_request *r, int64_t revision,
+                            const struct state *after)
+{
+    const struct state *before = state_at(revision);
+    int slot = find_difference(r, before, before, after);
+    for (int64_t at = r->sent_after; slot >= 0 && at < revision && !is_large(before, after); at++)
+        if (find_difference(r, state_at(at), before, after) < 0)
+            return -1;
+    return slot;
 }
 
 /* A draft must not overwrite what was written after its proposal. */
@@ -165,24 +192,19 @@ static void check_no_conflict(const struct change_request *r, int64_t revision)
 
 static void accept(struct change_request *r, int64_t revision)
 {
-    const int *before = state_at(revision - 1)->values[r->environment];
-    const int *after = state_at(revision)->values[r->environment];
-    int changed = 0;
+    bool large = is_large(state_at(revision - 1), state_at(revision));
     r->is_found = true;
     if (r->kind == CHANGE_PUBLICATION)
         check_no_conflict(r, revision);
-    for (int slot = 0; slot < SLOTS; slot++)
-        changed += before[slot] != after[slot];
-    bool is_large = changed > TXN_CHANGES_MAX;
-    counts[is_large ? COUNT_LARGE_IMPORTS + r->kind : COUNT_SMALL_CHANGES]++;
-    counts[COUNT_LARGE_UNANSWERED] += is_large && r->outcome != LINEAR_OK;
+    counts[large ? COUNT_LARGE_IMPORTS + r->kind : COUNT_SMALL_CHANGES]++;
+    counts[COUNT_LARGE_UNANSWERED] += large && r->outcome != LINEAR_OK;
 }
 
 static void check_acknowledged(struct change_request *r, struct map *explained)
 {
     const struct state *after = state_at(r->revision);
-    const struct state *before = r->is_empty ? after : state_at(r->revision - 1);
-    int slot = find_difference(r, before, after), e = r->environment;
+    const struct state *before = state_at(r->revision - !r->is_empty);
+    int slot = find_unexplained(r, r->revision - !r->is_empty, after), e = r->environment;
     if (slot >= 0)
         violated("change %d (kind %d) was answered with revision %lld, where %s in %s went from %d "
                  "to %d and not to %d",
@@ -201,7 +223,7 @@ static void explain_by_unanswered(int64_t revision)
         struct change_request *r = requests.items[i];
         bool is_used = r->is_found && r->kind <= CHANGE_TRANSACTION;
         if (r->outcome == LINEAR_UNKNOWN && !is_used &&
-            find_difference(r, state_at(revision - 1), state_at(revision)) < 0) {
+            find_unexplained(r, revision - 1, state_at(revision)) < 0) {
             accept(r, revision);
             return;
         }
@@ -210,12 +232,22 @@ static void explain_by_unanswered(int64_t revision)
              (long long)revision);
 }
 
+/* Returns whether a large change has last deleted the config. */
+static bool is_deleted_by_large(int environment, int slot, int64_t revision)
+{
+    while (revision > 1 && !state_at(revision - 1)->values[environment][slot])
+        revision--;
+    return revision > 1 && is_large(state_at(revision - 1), state_at(revision));
+}
+
+/* Without a guard or schema, nothing orders a new reference and a single deletion of its target. */
 static void check_references(int64_t revision)
 {
     for (int e = 0; e < ENVIRONMENTS; e++) {
         const int *values = state_at(revision)->values[e];
         for (int slot = FIRST_REFERENCE; slot < FIRST_FLAG; slot++)
-            if (values[slot] && !values[values[slot] - 1])
+            if (values[slot] && !values[values[slot] - 1] &&
+                is_deleted_by_large(e, values[slot] - 1, revision))
                 violated("at revision %lld, %s in %s refers to the missing %s", (long long)revision,
                          slot_name(slot), environment_names[e], slot_name(values[slot] - 1));
     }
