@@ -239,8 +239,9 @@ struct basis_range {
 };
 
 /* What the server has read to plan and validate a transaction. If a later revision has put or
- * deleted any of it, or may refer to what the transaction deletes, the transaction fails as if a compare had. Such a transaction has only puts
- * and deletes, up to CHANGE_OPS_MAX of them, and needs FEATURE_0_5. */
+ * deleted any of it, or may refer to what the transaction deletes, the transaction fails as if a
+ * compare had. Such a transaction has only puts and deletes, up to CHANGE_OPS_MAX of them, and
+ * needs FEATURE_0_5. */
 struct request_basis {
     int64_t revision;
     /* The basis_hash of each single key, as buf_u32 writes it. A collision only costs a retry. */

@@ -138,13 +138,24 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     }
 }
 
+static bool writes_key_twice(const struct kv_change *changes, size_t n)
+{
+    for (size_t i = 0; i < n; i++)
+        if (changes[i].replaced != changes[i].prev)
+            return true;
+    return false;
+}
+
 void region_replicate_local_write(struct region_state *s, const struct kv_change *changes, size_t n,
                                   const struct region_write_info *about, struct arena *arena)
 {
     struct ops ops = { 0 };
+    /* Every other write waits for a large change, so it is spared the lookup of each key. */
+    bool all_last = about->is_change && !writes_key_twice(changes, n);
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
-        bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
+        bool last =
+            all_last || i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && region_get_crdt_type_of_key(s->table, kv_key(v)))
             store_changed_parts(s, crdt_get_parts_changed_by_write(s, v, arena), about, &ops);
         if (!last || !region_get_replication_group_of_key(s->table, kv_key(v)))
