@@ -83,7 +83,8 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     if (c && flags & REPORT_UNCERTAIN && client_failed_write_may_still_commit(c, status))
         status = cli_error(EXIT_UNREACHABLE,
                            "there was no definite response, so the outcome is unknown and the "
-                           "changes may have been applied; check with --dry-run or confman timeline");
+                           "changes may have been applied; check with --dry-run or confman "
+                           "timeline");
     if (c)
         client_release(c);
     return status;

@@ -118,7 +118,7 @@ class Promote(ProjectTest):
 
     def test_a_large_promotion(self):
         for environment, count in (("default", 1500), ("staging", 5000)):
-            self.root.post("import?format=json&prefix=a-large-promotion/&environment=" + environment,
+            self.root.post(f"import?format=json&prefix={self.name}/&environment={environment}",
                            {"k%d" % i: i for i in range(count)})
         listed = self.dev.post("promote", self.body())
         self.assertEqual((listed["changed"], listed["unchanged"]), (3500, 1500))

@@ -37,7 +37,8 @@ class UndoTest(Base):
                                      values("new", count))["revision"]
             self.set(f"later{count}", 1)
             plan = self.dev.post("rollback?dry_run=true&confirm=true", dict(undo=revision))
-            self.assertEqual((plan["changed"], len(self.configs())), (count + len(before) - 2, count + 1))
+            self.assertEqual((plan["changed"], len(self.configs())),
+                             (count + len(before) - 2, count + 1))
             done = self.dev.post("rollback?confirm=true", dict(undo=revision, change_log="oops"))
             self.assertEqual(done["revision"], plan["revision"] + 1)
             self.assertEqual(self.configs(), {**before, f"later{count}": 1})
