@@ -80,6 +80,8 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("apply", "prune"), ("plan", "prune"), ("flag export", "bucketing"),
               *(("flag fix", option) for option in ("as-number", "as-version", "change-log", "now",
                                                     "draft", "rollout")),
+              *(("project rollback", option) for option in (
+                  "from", "seal-key", "share-file", "config-file", "backup-unencrypted")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}

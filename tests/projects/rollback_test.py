@@ -13,7 +13,7 @@ import hvac
 from compat import stored
 from lib import backups
 from lib.events import Events
-from lib.node import confman_bin, free_port, wait_until
+from lib.node import Node, confman_bin, free_port, wait_until
 from lib.projects import FLAG, ProjectTest, Team, enable_auth
 from lib.release import RELEASES
 from lib.s3 import BUCKET, S3
@@ -203,7 +203,7 @@ class HistoryTest(Case):
         def load(value):
             for environment in "dev", "prod":
                 self.owner.post(f"import?format=json&environment={environment}&prefix={self.name}/",
-                                {"k%d" % i: value * 1000 for i in range(700)})
+                                {"k%d" % i: value * 2000 for i in range(700)})
         load("a")
         schema = dict(kind="schema", key=self.name + "/")
         self.write(self.secret("dev/db", password="old"), dict(schema, value=dict(pattern="a|b")))
@@ -215,7 +215,7 @@ class HistoryTest(Case):
             done = json.loads(self.roll_back(*source, "--secrets", "--json").stdout)
             self.assertEqual((done["changed"], done["revision"]), (1402, before + 1))
             self.assertEqual((self.value("k699", "prod"), self.fields("dev/db")),
-                             ("a" * 1000, dict(password="old")))
+                             ("a" * 2000, dict(password="old")))
 
 
 class SecretsTest(Case):
@@ -326,18 +326,34 @@ class BackupTest(Case):
                                     dict(project=self.name, backup=dict(keys=[forged, schema])))
             self.assertEqual((answer.status, self.revision()), (status, before), answer)
 
-    def test_an_encrypted_backup_in_a_bucket(self):
-        url = f"s3://{BUCKET}/shop"
+    def restore_from(self, node, url, *options, stdin=""):
+        """Expects a backup with a pool of 1, which cannot be read without the options."""
         words = ("project", "rollback", "shop", "--from", url)
-        with (S3() as s3, mock.patch.dict(os.environ, s3.environment()),
-              sealed_node(args=("--backup-url", url)) as node):
+        node.rest.set_config("shop/pool", 2, "dev")
+        self.assertIn("encrypted", node.cli.expect(1, *words).stderr)
+        node.cli.must(*words, *options, stdin=stdin)
+        self.assertEqual(node.rest.get("config/shop/pool?environment=dev")["value"], 1)
+
+    def test_backups_in_a_bucket(self):
+        def upload(node):
             node.cli.must("project", "create", "shop")
             node.rest.set_config("shop/pool", 1, "dev")
             node.cli.must("snapshot", "upload")
-            node.rest.set_config("shop/pool", 2, "dev")
-            self.assertIn("is encrypted", node.cli.expect(1, *words).stderr)
-            node.cli.must(*words, "--seal-key", node.key_file)
-            self.assertEqual(node.rest.get("config/shop/pool?environment=dev")["value"], 1)
+        s3, url = self.enterContext(S3()), f"s3://{BUCKET}/"
+        self.enterContext(mock.patch.dict(os.environ, s3.environment()))
+        with sealed_node(args=("--backup-url", url + "key")) as node:
+            upload(node)
+            self.restore_from(node, url + "key", "--seal-key", node.key_file)
+            settings = pathlib.Path(node.folder, "settings.yaml")
+            settings.write_text(f"seal-key-file: {node.key_file}\n", encoding="utf-8")
+            self.restore_from(node, url + "key", "--config-file", settings)
+        with Node(args=("--backup-url", url + "shares")) as node:
+            shares = node.rest.post("seal/init", dict(shares=2, threshold=2))["keys"]
+            upload(node)
+            self.restore_from(node, url + "shares", "--share-file", "-", stdin="\n".join(shares))
+        with Node(args=("--backup-url", url + "plain", "--backup-unencrypted=true")) as node:
+            upload(node)
+            self.restore_from(node, url + "plain", "--backup-unencrypted")
 
     def test_a_backup_of_release_0_4(self):
         top = pathlib.Path(self.node.folder, "0.4")
