@@ -179,13 +179,21 @@ static int find_unexplained(const struct change_request *r, int64_t revision,
     return slot;
 }
 
+static bool had_while_proposing(const struct change_request *r, int slot, int value)
+{
+    for (int64_t at = r->sent_after; at <= r->point; at++)
+        if (state_at(at)->values[r->environment][slot] == value)
+            return true;
+    return false;
+}
+
 /* A draft must not overwrite what was written after its proposal. */
 static void check_no_conflict(const struct change_request *r, int64_t revision)
 {
-    const int *then = state_at(r->point)->values[r->environment];
     const int *now = state_at(revision - 1)->values[r->environment];
     for (int slot = 0; slot < CONFIGS; slot++)
-        if (r->values[slot] != UNTOUCHED && now[slot] != then[slot] && now[slot] != r->values[slot])
+        if (r->values[slot] != UNTOUCHED && now[slot] != r->values[slot] &&
+            !had_while_proposing(r, slot, now[slot]))
             violated("the draft of revision %lld is published at %lld over a newer %s",
                      (long long)r->point, (long long)revision, slot_name(slot));
 }

@@ -36,8 +36,9 @@ static struct span string_field(struct change_parser *r, const char *name, struc
     return v && v->type == JDOC_STRING ? v->text : otherwise;
 }
 
-/* Replaces the request's item by one that names the change's type, because a draft stores it. */
-static void name_type_in_item(struct change_parser *r)
+/* Replaces the request's item by one with the change's value, because a draft stores it. The value
+ * is the definition `flag`, or else a config's, with its type. */
+static void replace_item(struct change_parser *r, const struct jdoc *flag)
 {
     struct jdoc *item = r->item, *typed;
     struct jdoc_fault fault;
@@ -51,7 +52,12 @@ static void name_type_in_item(struct change_parser *r)
             jsonw_key(&w, field->name);
             config_write_jdoc_as_json(&w, field);
         }
-    config_write_value_and_type_json(&w, r->x->value, r->x->type);
+    if (flag) {
+        jsonw_name(&w, "value");
+        config_write_jdoc_as_json(&w, flag);
+    } else {
+        config_write_value_and_type_json(&w, r->x->value, r->x->type);
+    }
     jsonw_object_end(&w);
     if (jdoc_read(arena_take(r->arena, &b), r->arena, &typed, &fault) != ERR_OK) {
         add_field_error(r, "value", "is too large or too deeply nested");
@@ -69,7 +75,7 @@ static void keep_type(struct change_parser *r)
     if (refusal && !(r->c->consent && r->c->consent->forced))
         change_set_add_error(r->c, ERR_TYPE_CHANGE, SPAN_NONE, refusal);
     else if (refusal || r->x->type != given_type)
-        name_type_in_item(r);
+        replace_item(r, NULL);
 }
 
 static void read_config(struct change_parser *r)
@@ -122,24 +128,17 @@ const char *flagset_validate_shared_rules(struct span text, struct arena *arena)
     return NULL;
 }
 
-/* The request's own value changes too, because a draft stores that. A planner must find the request
- * as it was each time that it runs. */
 static const char *complete_flag(struct change_parser *r)
 {
     struct jdoc *completed;
     struct jdoc_fault fault;
     const uint8_t *text = r->x->value.data;
     const char *why = flag_complete(r->c, r->kv, r->x, r->origin, r->arena);
-    if (why || r->x->value.data == text || r->c->planner)
+    if (why || r->x->value.data == text)
         return why;
     if (jdoc_read(r->x->value, r->arena, &completed, &fault) != ERR_OK)
         return fault.why;
-    const struct jdoc *value = jdoc_get(r->item, "value");
-    struct jdoc *given = &value->parent->items[value->place];
-    given->n = completed->n;
-    given->items = completed->items;
-    for (uint32_t i = 0; i < given->n; i++)
-        given->items[i].parent = given;
+    replace_item(r, completed);
     return NULL;
 }
 
@@ -398,9 +397,36 @@ static void parse_range(struct change_set *c, const struct kv *kv, struct jdoc *
     }
 }
 
+/* A list in which parsing has replaced items, such as that of a flag which must stay off. */
+struct edited_list {
+    struct jdoc list; /* Must be first. Its mark is IS_EDITED. */
+    const struct jdoc *given;
+};
+enum { IS_EDITED = 1 };
+
+/* A retry starts from what the client sent, and not from what suited an earlier state. */
+static const struct jdoc *given_list(const struct change_set *c)
+{
+    return c->list->mark == IS_EDITED ? ((const struct edited_list *)c->list)->given : c->list;
+}
+
 static void parse_items(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    parse_range(c, kv, c->list->items, 0, c->list->n, arena);
+    if (!kv || !c->list->n) {
+        parse_range(c, kv, c->list->items, 0, c->list->n, arena);
+        return;
+    }
+    c->list = given_list(c);
+    size_t size_bytes = c->list->n * sizeof(*c->list->items);
+    struct jdoc *items = memcpy(arena_alloc(arena, size_bytes), c->list->items, size_bytes);
+    parse_range(c, kv, items, 0, c->list->n, arena);
+    if (memcmp(items, c->list->items, size_bytes) == 0)
+        return;
+    struct edited_list *edited = ARENA_NEW(arena, struct edited_list);
+    *edited = (struct edited_list){ *c->list, c->list };
+    edited->list.mark = IS_EDITED;
+    edited->list.items = items;
+    c->list = &edited->list;
 }
 
 void change_set_parse_items(struct change_set *c, struct arena *arena)
@@ -412,6 +438,14 @@ void change_set_parse_new_items(struct change_set *c, const struct kv *kv, struc
 {
     if (!c->is_planned)
         change_set_clear_warnings(c);
+    /* The store may have changed while a large proposal was validated. Its warnings are kept. */
+    if (c->is_planned && c->list->mark == IS_EDITED) {
+        struct change_set again = *c;
+        again.items = NULL;
+        again.cap = 0;
+        parse_items(&again, kv, arena);
+        c->list = again.n_faults ? c->list : again.list;
+    }
     parse_items(c, c->is_planned ? NULL : kv, arena);
 }
 
@@ -426,7 +460,7 @@ enum err change_set_plan_from_request_items(struct change_set *c, const struct k
     size_t from = c->window.section * CHANGE_WINDOW_KEYS;
     size_t n = c->list->n - from < CHANGE_WINDOW_KEYS ? c->list->n - from : CHANGE_WINDOW_KEYS;
     struct jdoc *items = ARENA_ARRAY(arena, struct jdoc, n);
-    memcpy(items, c->list->items + from, n * sizeof(*items));
+    memcpy(items, given_list(c)->items + from, n * sizeof(*items));
     c->window.n_sections = (c->list->n + CHANGE_WINDOW_KEYS - 1) / CHANGE_WINDOW_KEYS;
     parse_range(c, kv, items, from, n, arena);
     return ERR_OK;
