@@ -96,7 +96,8 @@ class OneRevision(AtomicTest):
         answer = self.node.rest.post("apply", body)
         self.assertEqual((answer["applied"], answer["plan"]["added"]), (True, 2))
         state = self.node.rest.get("state?kinds=configs,roles")
-        self.assertEqual((state["revision"], state["objects"]), (answer["revision"], body["objects"]))
+        self.assertEqual(state["revision"], answer["revision"])
+        self.assertEqual(state["objects"], body["objects"])
         for wrong in ([], {"object": {}}, {"objects": {"config": {}}}, {"owns": {"configs": [1]}},
                       {"objects": {"configs": {"a": 1}}}, {"name": "a\n"}):
             self.node.rest.expect(400, "POST", "apply", wrong)
@@ -120,7 +121,8 @@ class Interference(AtomicTest):
 
     def test_a_write_after_the_plan_is_not_overwritten(self):
         self.write(configs=numbered(300))
-        self.assertIn("somebody else", self.apply(lambda: self.set("app/k290", 7), CHANGED_MEANWHILE))
+        errors = self.apply(lambda: self.set("app/k290", 7), CHANGED_MEANWHILE)
+        self.assertIn("somebody else", errors)
         self.assertEqual(self.configs(), {"app/k290": 7})
 
     def test_what_others_add_meanwhile_is_no_conflict(self):

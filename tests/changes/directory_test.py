@@ -557,7 +557,8 @@ class Reports(DirectoryTest):
         self.assertIn('guard "w/*": * is not a wildcard', self.plan(status=2)["errors"][0])
         self.write(roles={"r": {"grants": [dict(environment="prod", prefix="w/*",
                                                 verbs=["read"])]}})
-        self.assertIn("role r: * is not a wildcard", self.attempt("validate", "tree", status=0).stderr)
+        self.assertIn("role r: * is not a wildcard",
+                      self.attempt("validate", "tree", status=0).stderr)
 
     def test_stored_values_that_a_new_schema_breaks(self):
         for key in ("q/changed", "q/deleted", "q/kept"):
@@ -825,7 +826,8 @@ class Guards(DirectoryTest):
     def test_a_rollout_that_cannot_start(self):
         self.set("a", 1)
         self.write(configs={"a": 2})
-        self.assertIn("leave out --rollout", self.refused("apply", "tree", "--rollout", "--dry-run"))
+        self.assertIn("leave out --rollout",
+                      self.refused("apply", "tree", "--rollout", "--dry-run"))
         self.node.rest.put("guards/a", {"approvals": 1})
         self.assertIn("tree --draft", self.refused("apply", "tree", "--rollout"))
 

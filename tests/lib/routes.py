@@ -159,8 +159,8 @@ REST = [
     *of_rest("CONFLICTS", "GET HEAD", "/v1/conflicts", None, KNOWN),
     *of_rest("CONFLICT", "GET HEAD DELETE", "/v1/conflicts/none", None, KNOWN),
     *of_rest("CONFLICT", "POST", "/v1/conflicts/none:restore", None, KNOWN),
-    *of_rest("APPLY", "POST", "/v1/apply",
-             dict(name="of-{t}", objects=dict(configs={"prod/{t}": "w{n}"})), WRITE),
+    *of_rest("APPLY", "POST", "/v1/apply?force=true",
+             dict(name="of-{t}", objects=dict(configs={"prod/{t}": "a{n}"})), WRITE),
     *of_rest("STATE", "GET", "/v1/state?prefix={p}&" + E, None, READ),
     *of_rest("DIRECTORY", "PUT", RECORD[1] + "{n}?force=true", RECORD[2], WRITE),
     *of_rest("DIRECTORY", "POST", RECORD[1], dict(changes=[CHANGE]), READ),
@@ -829,7 +829,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
-         "ROTATION|SNAPSHOT).*:GET "
+         "ROTATION|SNAPSHOT|STATE).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",

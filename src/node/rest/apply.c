@@ -238,6 +238,19 @@ static void check_region(struct apply *x)
                                             "confman quota set" });
 }
 
+/* An export counts against the rate limits of the prefixes that it reads. */
+static bool exceeds_rate(struct apply *x)
+{
+    const struct directory_objects *owned = &x->d.owned_prefixes;
+    struct span *keys = ARENA_ARRAY(&x->call->arena, struct span, owned->n + 1);
+    for (size_t i = 0; i < owned->n; i++)
+        keys[i] = directory_key(owned->items[i].kind, owned->items[i].name, &x->call->arena);
+    enum err e = call_rate_limit_keys(x->call, NULL, keys, owned->n);
+    if (e != ERR_OK)
+        call_refuse(&x->request, e);
+    return e != ERR_OK;
+}
+
 static bool compare(struct apply *x)
 {
     struct node *n = x->call->node;
@@ -273,10 +286,12 @@ static bool compare(struct apply *x)
     if (directory_is_outdated(d))
         return restart(x);
     check_region(x);
-    if (d->err != ERR_OK)
+    if (d->err != ERR_OK) {
         refuse_directory(x);
+        return false;
+    }
     x->stage = x->body ? CHECKING : ANSWERING;
-    return d->err == ERR_OK;
+    return x->body || !exceeds_rate(x);
 }
 
 /* ---- requests to other routes ---- */

@@ -189,6 +189,7 @@ struct directory {
     struct reaches reaches;
     uint64_t state_digest, digest;
     bool changes_projects, is_outdated;
+    enum err outside; /* the error for what is outside the project */
 };
 
 /* `d` must be zeroed, apart from the fields that the caller sets. */

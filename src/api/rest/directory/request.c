@@ -138,6 +138,7 @@ static void select_project(struct directory *d, struct span name)
     const struct machine *m = d->world->machine;
     struct project_role key;
     struct project p;
+    d->outside = name.len ? ERR_BAD_REQUEST : ERR_PERMISSION_DENIED;
     if (!name.len && m && project_key_of(m->auth, d->user, &key) && key.kind == PROJECT_CI)
         name = key.project;
     d->project = arena_copy(&d->arena, name);
@@ -167,19 +168,19 @@ void directory_check_bounds(struct directory *d, const struct managed_object *x)
     struct span environment, key = directory_split_name(x->kind, x->name, &environment);
     if (x->kind->scope != SCOPE_IN_ENVIRONMENT && x->kind != KIND(SCHEMA) &&
         x->kind != KIND(MEMBER))
-        directory_fail(d, ERR_BAD_REQUEST, x,
+        directory_fail(d, d->outside, x,
                        "a directory of project %.*s can have only configs, flags, segments, "
                        "schemas and members; use the cluster's directory, with no project selected",
                        SPAN_ARG(d->project));
     else if (!span_equal(project_name_of(key), d->project))
-        directory_fail(d, ERR_BAD_REQUEST, x,
+        directory_fail(d, d->outside, x,
                        "it is outside project %.*s; names in a directory are full, and start with "
                        "\"%.*s%s\"",
                        SPAN_ARG(d->project), SPAN_ARG(d->project),
                        has_flag_names(x->kind) ? "." : "/");
     else if (d->bounds.n && environment.len &&
              !directory_has_prefix_of(&d->bounds, x->kind, x->name))
-        directory_fail(d, ERR_BAD_REQUEST, x,
+        directory_fail(d, d->outside, x,
                        "project %.*s has no environment %.*s; see confman project show %.*s",
                        SPAN_ARG(d->project), SPAN_ARG(environment), SPAN_ARG(d->project));
 }
@@ -198,7 +199,7 @@ static void own_within_bounds(struct directory *d, struct object_selector s)
         overlaps = true;
     }
     if (!overlaps)
-        directory_fail(d, ERR_BAD_REQUEST, NULL, "the %s \"%.*s%s\" are outside project %.*s; %s",
+        directory_fail(d, d->outside, NULL, "the %s \"%.*s%s\" are outside project %.*s; %s",
                        s.kind->section, SPAN_ARG(s.name), s.is_prefix ? "*" : "",
                        SPAN_ARG(d->project),
                        d->body ? "remove them from owns, or select no project"
