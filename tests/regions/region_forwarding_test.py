@@ -238,7 +238,7 @@ class LaggingRegion(unittest.TestCase):
                     "service-account set ci --disabled", "role add r",
                     "role revoke r2 %s ac" % " ".join(grant))):
                 self.assertIn("still serves the old state", output)
-        self.assertIn("flag prod/f stays", plan.result())
+        self.assertIn("No changes", plan.result())
         self.assertNotIn("x-confman-replication", preview.result().headers)
         for path in "f?environment=prod", "new":
             self.assertEqual(eu.get("flags/" + path)["definition"],

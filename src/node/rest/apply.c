@@ -565,11 +565,10 @@ static void refused(struct call_request *request, enum err e)
 static void submit(struct apply *x)
 {
     static const struct call_ops ops = { .run = run, .committed = recorded, .refused = refused };
-    struct call_resource *any_user = ARENA_NEW(&x->call->arena, struct call_resource);
-    *any_user = call_acl_resource_for_key(CALL_USER, keys_prefix(KEYS_DIRECTORY));
+    static const struct call_resource any_user = { .verb = CALL_USER };
     x->request = (struct call_request){ .ops = &ops,
                                         .context = x,
-                                        .resources = any_user,
+                                        .resources = &any_user,
                                         .n_resources = 1,
                                         .consistency = x->stage ? CALL_LOCAL : CALL_STRICT,
                                         .writes = !x->rest->apply->exports && !is_dry_run(x) };
