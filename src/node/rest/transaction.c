@@ -15,23 +15,30 @@ struct transaction {
 };
 
 /* Charges an authorized write to the limits of its keys. A change of an instance also counts
- * against the limit of its service, although it may write only another key, as maintenance does. */
+ * against the limit of its service, although it may write only another key, as maintenance does.
+ * The first part of a change pays for all parts, so that no limit stops it halfway. */
 static enum err rate_limit(struct call_request *request, const struct request *r)
 {
     struct node *n = request->call->node;
     const struct transaction *t = request->context;
-    const struct service_changes *services = request->call->rest->change->services;
-    if (!services || request->conflicts || !limit_rates(n->machine.limit))
+    const struct change_set *c = request->call->rest->change;
+    size_t n_services = c->services ? c->services->n : 0;
+    if (c->earlier.changed)
+        return ERR_OK;
+    if (!(n_services || c->n_left) || request->conflicts || !limit_rates(n->machine.limit))
         return call_charge_write_to_rate_limits(request, &t->read, r);
-    struct span *keys = ARENA_ARRAY(&n->turn, struct span, r->txn.n_success + services->n);
+    struct span *keys =
+        ARENA_ARRAY(&n->turn, struct span, r->txn.n_success + c->n_left + n_services);
     size_t count = 0;
     for (size_t i = 0; i < r->txn.n_success; i++) {
         const struct kv_op *op = &r->txn.success[i];
         if (op->type == KV_OP_PUT || op->type == KV_OP_DELETE)
             keys[count++] = op->type == KV_OP_PUT ? op->put.key : op->del.key;
     }
-    for (size_t i = 0; i < services->n; i++) {
-        const struct service_request *s = services->items[i].ask;
+    for (size_t i = c->n - c->n_left; i < c->n; i++)
+        keys[count++] = c->items[i].key;
+    for (size_t i = 0; i < n_services; i++) {
+        const struct service_request *s = c->services->items[i].ask;
         keys[count++] = catalog_build_instance_store_key(
             CATALOG_SERVICES, catalog_escape_name(s->ns, &n->turn),
             catalog_escape_name(s->name, &n->turn), s->agent, s->id, &n->turn);
@@ -58,7 +65,7 @@ static bool takes_turn_first(struct call_request *request)
     struct kv_compare never = mod_revision_equals(keys_prefix(KEYS_FENCE), -1);
     const struct change_set *c = request->call->rest->change;
     struct request r = { .type = REQUEST_TXN, .txn = { .compares = &never, .n_compares = 1 } };
-    if (!c->is_validated || request->is_contended ||
+    if (!c->is_validated || request->is_contended || request->call->waiter.dry_run ||
         !(request->conflicts || change_planner_rounds(c->planner)))
         return false;
     request->is_contended = true;
@@ -155,6 +162,7 @@ static void plan_next_part(struct call_request *request)
     request->call->node->metrics.change_parts++;
     change_planner_part_written(request->call->rest->change->planner);
     request->conflicts = 0;
+    request->retry_since_ms = 0;
     request->is_contended = false;
     call_resume(request);
 }
