@@ -213,6 +213,11 @@ class Races(Calls):
         self.assertEqual(self.race(other, many()), [201, 200])
         self.assertEqual(self.stored(), many())
 
+    def test_an_import_that_no_longer_only_adds_is_not_split(self):
+        other = ("PUT", "/v1/config/app/k00003", dict(value="meanwhile"))
+        self.assertEqual(self.race(other, many("x" * (1 << 20), 26)), [201, 413])
+        self.assertEqual(self.stored(), dict(k00003="meanwhile"))
+
     def test_a_flag_that_is_switched_off_stays_off(self):
         self.call("PUT", "/v1/flags/k00100", FLAG)
         off = ("POST", "/v1/txn", [dict(kind="flag", key="k00100", op="switch_off")])
@@ -277,6 +282,21 @@ class Limits(Calls):
         self.assertEqual(self.refused(IMPORT, many(count=300), 503)["code"], "level")
         self.assertEqual(self.call("POST", IMPORT + "&parts=true", many(count=300))["added"], 300)
         self.assertEqual(self.stored(), many(count=300))
+
+    def test_a_later_part_does_not_judge_the_keys_of_earlier_ones(self):
+        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        keys = ["app/" + key for key in many(count=300)]
+        created = [dict(key=key, value="v", if_version=0) for key in keys]
+        self.assertEqual(self.call("POST", "/v1/txn?parts=true", created)["added"], 300)
+        deleted = [dict(key=key, op="delete") for key in keys[1:]]
+        told = self.call("POST", "/v1/txn?parts=true", [dict(key=keys[0], value="v"), *deleted])
+        self.assertEqual((told["removed"], told["unchanged"]), (299, 1))
+        self.assertEqual(self.stored(), many(count=1))
+
+    def test_a_rate_limit_does_not_stop_it_between_its_parts(self):
+        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        self.call("PUT", "/v1/quotas/prefix/" + APP + "k", dict(rate=1, burst=1))
+        self.assertEqual(self.call("POST", IMPORT + "&parts=true", many())["added"], MANY)
 
     def test_a_prefix_quota_judges_the_result(self):
         self.call("PUT", "/v1/quotas/prefix/" + APP, dict(max_keys=300))

@@ -49,11 +49,8 @@ static void sides_write(struct jsonw *w, const struct change_set *c, const struc
 void change_write_counts(struct jsonw *w, const struct change_set *c)
 {
     struct change_counts all = change_set_count(c, c->n);
-    /* The last part finds the keys of the earlier ones unchanged, if its plan still lists them. */
-    size_t written = c->earlier.changed - c->earlier.removed;
     jsonw_put_number(w, "changed", (int64_t)all.changed);
-    jsonw_put_number(w, "unchanged",
-                     c->unchanged > written ? (int64_t)(c->unchanged - written) : 0);
+    jsonw_put_number(w, "unchanged", (int64_t)c->unchanged);
     jsonw_put_number(w, "added", (int64_t)all.added);
     jsonw_put_number(w, "removed", (int64_t)all.removed);
 }

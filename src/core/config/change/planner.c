@@ -71,6 +71,10 @@ struct change_planner {
     int64_t written_at; /* the revision of the write that is being followed */
     unsigned rounds;
     bool is_repeating, awaits_own_part;
+    bool has_asked_for_parts;
+    /* Parts are written in the order of the keys. This is the last key that one has written. */
+    struct buf written_until;
+    size_t unchanged; /* before the first part */
 };
 
 /* The validation consults indexes of these keys, which no read of the store shows. So any write to
@@ -139,6 +143,8 @@ static void collect_notes(struct change_planner *p)
         add_notes(p->c, &u->notes);
     for (size_t i = 0; i < p->w.groups.n; i++)
         add_notes(p->c, &p->w.groups.items[i]->notes);
+    if (p->c->earlier.changed)
+        p->c->unchanged = p->unchanged;
     p->c->so_before = p->c->unchanged;
 }
 
@@ -254,7 +260,7 @@ static void check_size(struct change_planner *p)
         return;
     else if (!may_split)
         fail(p, ERR_CHANGES, CHANGES_LIMIT_MESSAGE ": split it");
-    else if (!c->in_parts && !(c->import && !w->n_edits))
+    else if (!p->has_asked_for_parts && !c->earlier.changed && !(c->import && !w->n_edits))
         fail(p, ERR_CHANGES,
              CHANGES_LIMIT_MESSAGE ", so nothing was written: split it, or use parts=true, with "
                                    "which readers see it half done for a moment");
@@ -278,6 +284,18 @@ static enum err check_listed(struct change_planner *p, struct unit *u)
     return ERR_OK;
 }
 
+/* The keys of earlier parts are done. Their preconditions no longer hold, and a later write of
+ * somebody else must stay. */
+static void drop_written(struct change_planner *p)
+{
+    struct change_set *c = p->c;
+    size_t kept = 0;
+    for (size_t i = 0; i < c->n; i++)
+        if (span_compare(c->items[i].key, buf_all(&p->written_until)) > 0)
+            c->items[kept++] = c->items[i];
+    c->n = kept;
+}
+
 static void plan_window(struct change_planner *p, struct unit *u, const struct kv *kv)
 {
     struct work_done *w = &p->w;
@@ -289,6 +307,8 @@ static void plan_window(struct change_planner *p, struct unit *u, const struct k
     enum err e = c->plan(c, kv, &p->scratch);
     if (e == ERR_OK && !c->n_faults && c->list && !c->draft)
         e = check_listed(p, u);
+    if (c->earlier.changed)
+        drop_written(p);
     if (e == ERR_OK && !c->only_lists)
         change_set_drop_unchanged(c, kv, &p->scratch);
     if (e != ERR_OK || c->n_faults) {
@@ -422,8 +442,8 @@ static void merge(struct change_planner *p)
     arena_close(&arena);
     if (validates && is_written(c) && !c->in_parts && !has_large_command(c))
         fail(p, ERR_LEVEL,
-             "more than 120 changes, or 60 with a change_log, can be one revision only when all "
-             "members are upgraded: finish the upgrade, or use parts=true");
+             "more than 120 changes, 60 with a change_log, or 20 schemas can be one revision only "
+             "when all members are upgraded: finish the upgrade, or use parts=true");
     if (validates && !w->groups.n)
         add_groups(p);
     if (w->groups.n)
@@ -582,7 +602,9 @@ struct change_planner *change_planner_open(struct change_set *c, struct alloc *a
     struct change_planner *p = mem_zero(alloc, sizeof(*p));
     p->c = c;
     p->alloc = alloc;
+    p->has_asked_for_parts = c->in_parts;
     arena_open(&p->scratch, alloc);
+    buf_open(&p->written_until, alloc);
     if (!c->is_planned)
         change_set_clear_warnings(c);
     c->unchanged = c->n_guards = 0;
@@ -599,6 +621,7 @@ void change_planner_close(struct change_planner *p)
     }
     discard(p);
     arena_close(&p->scratch);
+    buf_close(&p->written_until);
     mem_free(p->alloc, p, sizeof(*p));
 }
 
@@ -634,7 +657,12 @@ unsigned change_planner_rounds(const struct change_planner *p)
 
 void change_planner_part_written(struct change_planner *p)
 {
-    p->c->earlier = change_set_count(p->c, p->c->n - p->c->n_left);
+    struct change_set *c = p->c;
+    size_t n = c->n - c->n_left;
+    c->earlier = change_set_count(c, n);
+    buf_reset(&p->written_until);
+    buf_span(&p->written_until, c->items[n - 1].key);
+    p->unchanged = c->unchanged;
     p->rounds = 0;
     p->awaits_own_part = true;
 }
