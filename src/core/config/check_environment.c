@@ -13,7 +13,8 @@ bool config_require_environment(struct validator *c, struct span name)
     bool written;
     if (span_equal(name, c->known_environment))
         return true;
-    /* A rollback restores what once existed. etcd's clients write in the order of the keys, in which configs come before environments. */
+    /* A rollback restores what once existed. etcd's clients write in the order of the keys, in
+     * which configs come before environments. */
     if (c->consent->raw || c->consent->accepted || c->consent->restores_all ||
         c->consent->assumes_environment ||
         !config_refuses_unknown_environment(c->callbacks->machine, c->kv, name, c->scratch) ||

@@ -207,13 +207,6 @@ void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Returns the first key after `after` whose value contains a reference, or an empty span. */
-struct span links_next_source(const struct links *l, struct span after);
-/* True if any value refers to a config of this name, in any environment. Adds the cost of the
- * search to *work. */
-bool links_refer_to_config_name(const struct links *l, struct span name, struct arena *arena,
-                                size_t *work);
-
 /* Calls the callback for each key that refers to `name`, until the callback returns false. `place`
  * has one of three meanings:
  * - If `name` is a secret, `place` is that secret's namespace.

@@ -403,16 +403,6 @@ void feature_flag_variant_validator_close(struct variant_checker *c)
     arena_close(&c->after.arena);
 }
 
-bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
-                                 struct span definition, struct arena *arena)
-{
-    struct variant_checker *c = feature_flag_variant_validator_open(NULL, kv, NULL, arena);
-    struct verdict verdict;
-    bool broken = is_broken(c, &c->after, environment, definition, arena, &verdict);
-    feature_flag_variant_validator_close(c);
-    return broken;
-}
-
 bool flag_put_has_unknown_variant(struct variant_checker *c, const struct kv_put *put,
                                   struct arena *scratch, struct arena *arena,
                                   struct config_error *out)

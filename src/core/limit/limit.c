@@ -316,7 +316,7 @@ static bool exceeds(int64_t more, int64_t used, int64_t max)
     return max > 0 && more > 0 && used + more > max;
 }
 
-static enum err admit(struct limit_table *t, bool counts)
+enum err limit_admit(struct limit_table *t)
 {
     bool over = false;
     for (size_t i = 0; i < t->planned.n; i++) {
@@ -324,20 +324,11 @@ static enum err admit(struct limit_table *t, bool counts)
         const struct limit *l = &e->public;
         over = over || exceeds(e->plan_keys, l->keys, l->rule.keys_max) ||
                exceeds(e->plan_bytes, l->bytes, l->rule.bytes_max);
-        if (counts) {
-            e->public.keys += e->plan_keys;
-            e->public.bytes += e->plan_bytes;
-        }
         e->plan_keys = e->plan_bytes = 0;
         e->planned = false;
     }
     t->planned.n = 0;
     return over ? ERR_QUOTA_EXCEEDED : ERR_OK;
-}
-
-enum err limit_admit(struct limit_table *t)
-{
-    return admit(t, false);
 }
 
 enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,
@@ -351,24 +342,6 @@ enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,
         e->plan_bytes += e->plan_bytes > 0 ? more.bytes : 0;
     }
     return limit_admit(t);
-}
-
-enum err limit_admit_and_count(struct limit_table *t)
-{
-    return admit(t, true);
-}
-
-struct limit_table *limit_copy_prefixes(const struct limit_table *t, struct alloc *alloc)
-{
-    struct limit_table *copy = limit_open(alloc);
-    copy->covers_names = t->covers_names;
-    for (size_t i = 0; i < limit_prefixes(t); i++) {
-        const struct limit *l = limit_at(t, i);
-        enum err e = add(copy, &l->rule);
-        CHECK(e == ERR_OK);
-        limit_counted(copy, l->rule.name, l->keys, l->bytes);
-    }
-    return copy;
 }
 
 void limit_hold(struct limit_table *t, struct span key, int64_t keys, int64_t bytes)

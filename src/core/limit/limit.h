@@ -103,11 +103,6 @@ typedef struct limit_usage limit_pending(const void *context, struct span prefix
 enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,
                                   const void *context) MUST_CHECK;
 
-/* To predict a series of commands, copy the prefix limits and their counts. On the copy, use
- * limit_admit_and_count, which is like limit_admit but also adds the plan to the counts. */
-struct limit_table *limit_copy_prefixes(const struct limit_table *t, struct alloc *alloc);
-enum err limit_admit_and_count(struct limit_table *t) MUST_CHECK;
-
 /* What a command that is applied in steps is about to change, held apart from all that: it is
  * either looked at, as by limit_admit, or becomes the counts. Both forget it. */
 void limit_hold(struct limit_table *t, struct span key, int64_t keys, int64_t bytes);

@@ -474,46 +474,6 @@ void links_for_each_target(const struct links *l,
     }
 }
 
-struct span links_next_source(const struct links *l, struct span after)
-{
-    struct span next = SPAN_NONE;
-    for (const struct tree_node *node = l ? l->sources.root : NULL; node;) {
-        bool later = source_compare(&after, node) < 0;
-        if (later)
-            next = source_of(node)->key;
-        node = node->child[!later];
-    }
-    return next;
-}
-
-/* Returns the name of the first target that sorts at or after `from`, or an empty span. */
-static struct span first_target(const struct links *l, struct span from)
-{
-    struct span first = SPAN_NONE;
-    for (const struct tree_node *node = l->targets.root; node;) {
-        bool earlier = target_compare(&from, node) > 0;
-        if (!earlier)
-            first = target_of(node)->name;
-        node = node->child[earlier];
-    }
-    return first;
-}
-
-bool links_refer_to_config_name(const struct links *l, struct span name, struct arena *arena,
-                                size_t *work)
-{
-    for (struct span at = SPAN("C"); (at = first_target(l, at)).len && at.data[0] <= 'c';) {
-        const uint8_t *slash = memchr(at.data, '/', at.len); /* see link_name */
-        struct span place = span_of(at.data, (size_t)(slash - at.data) + 1);
-        struct span full = ARENA_JOIN(arena, place, name);
-        *work += IMPACT_LOOKUP_COST;
-        if ((at.data[0] == 'C' || at.data[0] == 'c') && tree_find(&l->targets, &full))
-            return true;
-        at = kv_prefix_end(place, arena);
-    }
-    return false;
-}
-
 size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*visit)(void *context, struct span key), void *context)
