@@ -75,9 +75,12 @@ void batches_handle_rest(struct call *call)
 {
     static const struct call_ops ops = { .run = run_batches };
     static const struct call_resource any_user = { .verb = CALL_USER };
+    bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    *request = (struct call_request){
-        .ops = &ops, .resources = &any_user, .n_resources = 1, .consistency = CALL_STRICT
-    };
+    *request = (struct call_request){ .ops = &ops,
+                                      .resources = &any_user,
+                                      .n_resources = 1,
+                                      .consistency = resumes ? CALL_STRICT : CALL_LOCAL,
+                                      .writes = resumes };
     call_submit(call, request);
 }
