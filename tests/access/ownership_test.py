@@ -300,9 +300,12 @@ class DraftTest(Base):
         path = self.propose("eve")
         self.call("root", "POST", path + ":reject", dict(text="no"))
         self.call("eve", "POST", path + ":reject", {}, 409)
-        for status in [200] * 100 + [409]:
-            self.call(None, "PUT", path + "?$E", dict(changes=[dict(key="eve", value=2)]), **eve)
-            self.call(None, "POST", path + ":reject", {}, status, **eve)
+        edit = dict(changes=[dict(key="eve", value=2)])
+        for _ in range(99):
+            self.call(None, "PUT", path + "?$E", edit, **eve)
+            self.call(None, "POST", path + ":reject", {}, **eve)
+        self.call(None, "PUT", path + "?$E", edit, 409, **eve)
+        self.call("root", "PUT", path + "?$E", edit)
         reviews = self.call("root", "POST", path + ":reject", dict(text="still no"))["reviews"]
         self.assertEqual([r["text"] for r in reviews if r.get("text")], ["no", "still no"])
 

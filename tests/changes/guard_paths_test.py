@@ -769,7 +769,7 @@ class LateGuardTest(unittest.TestCase):
         body = {"changes": [{"kind": "flag", "key": "needs", "value": value}]}
         self.assertIn("prerequisites", str(self.call("POST", "rollouts", body, "rollout_invalid")))
 
-    def test_a_draft_that_needs_a_rollout_cannot_be_scheduled(self):
+    def test_a_draft_that_needs_a_rollout_is_scheduled_only_as_one(self):
         self.call("PUT", "guards/s-", {"flags": True, "rollout": True})
         self.call("PUT", "guards/s/", {"rollout": True})
         for change, code in (
@@ -778,7 +778,7 @@ class LateGuardTest(unittest.TestCase):
                  None)):
             path = "drafts/%d" % self.call("POST", "drafts", {"changes": [change]})["id"]
             answer = self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"}, code)
-            self.assertEqual("rollout start --draft" in str(answer), bool(code), answer)
+            self.assertEqual("with --rollout" in str(answer), bool(code), answer)
             self.assertEqual(self.call("GET", path)["state"], "open" if code else "scheduled")
 
     def test_a_kill_switch_in_an_ancestor_stops_a_draft(self):

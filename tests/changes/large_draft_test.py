@@ -22,7 +22,8 @@ def changes(prefix: str, count: int, *more: dict) -> dict:
 class LargeDraftTest(ProjectTest):
     def setUp(self) -> None:
         self.prefix = "shop/%s/" % self._testMethodName[5:25]
-        self.dev, self.approver, self.ci = (self.shop.rest[x] for x in ("developer", "approver", "ci"))
+        self.dev, self.approver = self.shop.rest["developer"], self.shop.rest["approver"]
+        self.ci = self.shop.rest["ci"]
 
     def assert_one_revision(self, published: dict, count: int) -> None:
         self.assertEqual(published["state"], "published", published.get("why"))
@@ -61,12 +62,18 @@ class LargeDraftTest(ProjectTest):
         make_due(self.approver, draft)
         self.assert_one_revision(outcome(self.approver, draft), 25000)
 
+    def test_a_body_may_exceed_the_limit_of_other_requests(self) -> None:
+        body = dict(changes=[dict(x, value="x" * 10000)
+                             for x in changes(self.prefix, 200)["changes"]])
+        draft = self.dev.post("drafts", body)["id"]
+        self.assertEqual(self.dev.put("drafts/%d" % draft, body)["edit"], 2)
+
     def test_refusals(self) -> None:
         draft = approved(self.shop, "drafts", changes(self.prefix, 200))
         text = dict(key=self.prefix + "z", environment="prod", value="x")
         self.shop.publish(dict(text, key=self.prefix + "k0007", value=1))
-        other, doomed = (approved(self.shop, "drafts", changes(self.prefix, 200, *more))
-                         for more in ([], [text]))
+        other = approved(self.shop, "drafts", changes(self.prefix, 200))
+        doomed = approved(self.shop, "drafts", changes(self.prefix, 200, text))
         self.root.put("schemas/" + self.prefix, dict(type="number"))
         for status, path, body in ((413, IMPORT + self.prefix, dict.fromkeys(range(25001), 1)),
                                    (422, "drafts", changes(self.prefix, 200, text)),
@@ -135,7 +142,8 @@ class RoomTest(ProjectTest):
         draft = "drafts/%d" % dev.post("drafts", body)["id"]
         self.assertEqual(self.comment("root", draft, 201), {200, 409})
         rejected = self.shop.rest["approver"].post(draft + ":reject", dict(text="enough"))
-        self.assertEqual((rejected["state"], rejected["reviews"][-1]["text"]), ("rejected", "enough"))
+        self.assertEqual(rejected["state"], "rejected")
+        self.assertEqual(rejected["reviews"][-1]["text"], "enough")
         self.refused(409, "draft_state", dev, "PUT", draft, body)
 
     @pytest.mark.soak

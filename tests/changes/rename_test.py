@@ -14,8 +14,8 @@ class RenameTest(ProjectTest):
         self.dev.put("config/%s?environment=dev" % self.old, dict(value=1))
 
     def own(self, environment: str) -> dict[str, Any]:
-        items = self.root.get("config?own=true&prefix=%s&environment=%s" % (self.prefix, environment))
-        return {x["key"][len(self.prefix):]: x["value"] for x in items["items"]}
+        path = "config?own=true&prefix=%s&environment=%s" % (self.prefix, environment)
+        return {x["key"][len(self.prefix):]: x["value"] for x in self.root.get(path)["items"]}
 
     def test_values_and_references_move_through_a_review(self) -> None:
         def values(name: str) -> dict[str, dict]:

@@ -1,6 +1,7 @@
 """Scheduled drafts that follow each other, and those that start a rollout."""
 import time
 import unittest
+from contextlib import closing
 from typing import Any
 
 from lib.drafts import FAR_MS, approved, make_due, outcome
@@ -44,7 +45,8 @@ class SaleTest(ProjectTest):
         start, end = self.draft(1, value=50), self.draft(op="delete")
         self.assertEqual(self.approver.get(end)["approvals"]["needed"], 1)
         for verb, body in ((":schedule", dict(at=FAR_MS)), (":publish", {})):
-            self.assertIn("change nothing", self.approver.expect(409, "POST", end + verb, body).text)
+            refusal = self.approver.expect(409, "POST", end + verb, body)
+            self.assertIn("change nothing", refusal.text)
         self.approver.post(end + ":schedule", dict(at=FAR_MS + 2))
         self.assertEqual([self.due(start), self.due(end), self.value()], ["published"] * 2 + [5])
 
@@ -64,11 +66,12 @@ class SaleTest(ProjectTest):
         self.refused(409, "conflict", self.approver, "POST", end + ":publish")
 
     def test_a_flag_stays_off_unless_that_is_undone(self) -> None:
-        flag = dict(kind="flag", key=self.flag, environment="prod")
+        flag: dict[str, Any] = dict(kind="flag", key=self.flag, environment="prod")
         self.shop.publish(dict(flag, value=dict(percentage=10)))
         wider = self.draft(5, **flag, value=dict(percentage=50))
         off = self.switch("switch_off")
-        self.assertIn("will fail", self.approver.post(off + ":schedule", dict(at=FAR_MS))["warning"])
+        scheduled = self.approver.post(off + ":schedule", dict(at=FAR_MS))
+        self.assertIn("will fail", scheduled["warning"])
         late = self.draft(**flag, value=dict(percentage=60))
         self.assertIn("switch it on again", self.approver.expect(
             409, "POST", late + ":schedule", dict(at=FAR_MS + 9)).text)
@@ -93,8 +96,26 @@ class SaleTest(ProjectTest):
         self.assertIn("would fail", self.approver.expect(
             422, "POST", draft + ":schedule", dict(at=FAR_MS)).text)
 
+    def test_the_rollout_of_a_config_reaches_its_client(self) -> None:
+        draft = self.draft(value=50)
+        make_due(self.approver, draft, rollout=True)
+        self.assertEqual(outcome(self.approver, draft)["state"], "failed")    # It has no client.
+        path = "subscribe?environment=prod&key=" + self.key
+        app = self.shop.rest["prod"].using(headers={"X-Confman-Client": "app/1"})
+        with closing(app.send("GET", path)) as stream:
+            events = stream.connection.getresponse()
+            self.assertEqual(events.status, 200, events.status == 200 or events.read())
+            while not events.readline().startswith(b"data:"):
+                pass
+            make_due(self.approver, draft, rollout=True)
+            rolling = outcome(self.approver, draft)
+            self.assertEqual(rolling["state"], "rolling", rolling.get("why"))
+            rollout = self.approver.get("rollouts/%d" % rolling["rollout"])
+            self.assertEqual((rollout["clients"]["units"], self.value()), (1, 5))
+            self.approver.post("rollouts/%d:abort" % rollout["id"], {})
+
     def test_a_rollout_is_scheduled_and_awaited(self) -> None:
-        flag = dict(kind="flag", key=self.flag, environment="prod")
+        flag: dict[str, Any] = dict(kind="flag", key=self.flag, environment="prod")
         self.shop.publish(dict(flag, value=dict(percentage=10)))
         self.root.put("guards/" + self.flag, dict(rollout=True, flags=True))
         start, end = (self.draft(**flag, value=dict(percentage=x)) for x in (50, 20))

@@ -29,7 +29,7 @@ module.exports = {
     const page = await open(`#/drafts?id=${end}`);
     await page.see(`It comes after draft ${start}`);
     await page.hit("Schedule…");
-    await page.getByLabel("Time").fill("2099-01-01T09:00");
+    await page.getByRole("textbox", { name: "Time" }).fill("2099-01-01T09:00");
     await page.getByLabel("Roll it out in waves").check();
     await page.getByRole("button", { name: "Schedule", exact: true }).click();
     await page.see("It will be rolled out at");
@@ -43,10 +43,10 @@ module.exports = {
     const page = await open("#/configs?environment=default&key=moved/host");
     await page.hit("Rename…");
     await page.enter("New name", "moved/server");
-    await page.getByRole("dialog", { name: /^Rename/ }).getByRole("button", { name: "Review" }).click();
+    await page.keyboard.press("Enter");
     await page.see("still read the old name");
     await page.getByRole("button", { name: /^(Rename|Publish)$/ }).click();
-    await page.getByText("still read the old name").and(page.locator("dialog *")).waitFor({ state: "hidden" });
+    await page.locator("dialog", { hasText: "still read the old" }).waitFor({ state: "hidden" });
     assert.strictEqual((await read("moved/server")).value, "db");
     assert.strictEqual((await read("moved/url")).value, "pg://${moved/server}");
     await close(page);

@@ -8,6 +8,7 @@ const tests = {
   ...require("./overview_test.js"),
   ...require("./configs_test.js"),
   ...require("./publish_test.js"),
+  ...require("./drafts_test.js"),
   ...require("./flags_test.js"),
   ...require("./secrets_test.js"),
   ...require("./rotations_test.js"),

@@ -421,8 +421,9 @@ static enum err check_headers(const struct http_request *http, const struct rest
 
 bool rest_takes_large_body(struct span path)
 {
-    return span_is(path, "/v1/import") || span_is(path, "/v1/apply") ||
-           span_is(path, "/v1/rollback");
+    bool edits_draft = span_starts(path, SPAN("/v1/drafts/")) && !span_contains(path, SPAN(":"));
+    return edits_draft || span_is(path, "/v1/drafts") || span_is(path, "/v1/import") ||
+           span_is(path, "/v1/apply") || span_is(path, "/v1/rollback");
 }
 
 enum err rest_parse_request(const struct http_request *http, struct arena *arena,

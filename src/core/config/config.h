@@ -681,7 +681,7 @@ bool import_key_is_protected_from_deletion(const struct import *import, struct s
 /* Converts c->import->document to c->import->file. Does not read the store. */
 void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 
-/* Moves a config in all environments, with the references to it and a schema of exactly its name. */
+/* Moves a config in all environments, with the references to it and its own schema. */
 struct rename {
     struct span from, to;
 };
@@ -797,7 +797,7 @@ enum {
     /* Store keys (records, states and comments) of all unfinished drafts, and separately of the
      * finished ones that retention keeps. */
     DRAFT_KEYS_MAX = 10000,
-    /* The keys of both kinds. This is reached only if drafts finish faster than they are removed. */
+    /* The keys of both kinds. Only drafts that finish faster than retention reach this. */
     DRAFT_STORED_KEYS_MAX = 4 * DRAFT_KEYS_MAX,
     DRAFT_COMMENTS_MAX = 200,                  /* comments and reviews per draft */
     DRAFT_EVENTS_MAX = DRAFT_COMMENTS_MAX + 1, /* A full draft can still be rejected. */
@@ -894,7 +894,7 @@ struct draft {
     /* When this edit was first scheduled, or 0. It follows the scheduled drafts that were published
      * from then on, as long as it was scheduled itself (change/draft_schedule.c). */
     int64_t since_ms;
-    struct draft_predecessors *predecessors; /* those drafts; loaded on first use */
+    struct draft_cache *cache;
     bool forced, now; /* the options force=true and now=true, if it was scheduled with them */
     /* The draft's edit number when the draft was scheduled or its rollout began. It is 0 if an
      * older release scheduled the draft or started the rollout. */
@@ -905,24 +905,6 @@ struct draft {
     size_t n_events;
 };
 
-/* The other scheduled drafts that change one of a draft's keys, in the order of their times. */
-struct draft_neighbors {
-    int64_t earlier[DRAFT_NEIGHBORS_MAX], later[DRAFT_NEIGHBORS_MAX];
-    size_t n_earlier, n_later;
-    bool is_first; /* No draft at all is scheduled earlier. */
-    /* Why the draft would fail after the earlier ones, and why a later one would fail after it. */
-    const char *refusal, *warning;
-};
-/* Finds them for the time at_ms. `c` must hold the draft's changes, in their original order. */
-struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
-                                            int64_t at_ms, const struct kv *kv,
-                                            struct arena *arena);
-/* Sets `undoes_schedule` in the items that have no effect now, but whose key a scheduled draft other than
- * `own` will change. Returns true if there are any. */
-bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv *kv,
-                             struct arena *arena);
-/* Returns the key of a stored draft's first change without parsing the others, or an empty span. */
-struct span draft_peek_first_key(const struct kv_version *record, struct arena *arena);
 /* Parses a key below KEYS_DRAFT_DUE. Returns false if it is malformed. */
 bool draft_parse_schedule_key(struct span key, int64_t *at_ms, int64_t *id);
 /* True if key version a was written after key version b. */
@@ -1000,8 +982,8 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
  */
 int64_t draft_scheduled_time_ms(const struct kv_version *due);
 /* Makes `c` the request to publish a due draft, which must be planned and submitted as the user
- * *author. Returns why the draft cannot be published, or NULL. c->draft stays NULL if the draft must
- * wait for an earlier one. */
+ * *author. Returns why the draft cannot be published, or NULL. c->draft stays NULL if the draft
+ * must wait for an earlier one. */
 const char *draft_request_due_publication(struct change_set *c, const struct kv *kv,
                                           const struct kv_version *due, struct arena *arena,
                                           struct span *author);

@@ -59,6 +59,9 @@ static enum err read_body(const struct http_request *http, struct change_set *c,
     static const char *const members[] = { "rollout", "text", "at", NULL };
     struct draft_request *d = c->draft;
     struct jdoc *body;
+    *detail = "a draft's body can have 8 MiB; propose more with as=draft on an import or apply";
+    if (http->body.len > JDOC_BYTES_MAX)
+        return ERR_BODY_TOO_LARGE;
     struct span text = http->body.len ? arena_copy(arena, http->body) : SPAN("{}");
     enum err e = change_body(text, arena, &body, detail);
     if (e != ERR_OK)

@@ -66,7 +66,7 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
 {
     const struct draft_event *given[DRAFT_EVENTS_MAX];
     const char *not_counted[DRAFT_EVENTS_MAX];
-    struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
+    struct draft_required_approvals g = draft_needed_approvals(c, kv, d);
     bool author_too = g.author_too || !g.approvals;
     struct draft counted = *d;
     if (d->batch) /* Its own writes do not outdate its approvals. */

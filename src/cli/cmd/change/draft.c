@@ -169,9 +169,9 @@ static int read_all_items(const struct options *o, json_t *d, struct arena *aren
         buf_format(&path, "/v1/drafts/%lld?offset=%lld", jsonr_get_integer(d, "id"), offset);
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
-        if (status == EXIT_DONE && (jsonr_get_integer(page, "edit") != jsonr_get_integer(d, "edit") ||
-                                    !json_object_get(page, "items")))
-            status = cli_error(EXIT_REFUSED, "the draft was edited or published meanwhile: show it again");
+        bool is_same = jsonr_get_integer(page, "edit") == jsonr_get_integer(d, "edit");
+        if (status == EXIT_DONE && !(is_same && json_object_get(page, "items")))
+            status = cli_error(EXIT_REFUSED, "the draft has changed meanwhile: show it again");
         json_array_extend(json_object_get(d, "items"), json_object_get(page, "items"));
         offset = jsonr_get_integer(page, "next_offset");
         json_decref(page);

@@ -416,7 +416,7 @@ static const struct cli_verb config_verbs[] = {
       .path = "/v1/rename?dry_run&confirm&force", .body = "{from=$1, to=$2, change_log}",
       .text = "move a config in all environments, with the references to it, in one change",
       .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_unprotect, &opt_now,
-                   &opt_draft },
+                   &opt_draft, &opt_rollout, &opt_wait },
       .patient = true },
     { "history KEY", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1 },
       .text = "list the versions, newest first",

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/siphash.h"
 #include "core/config/config_int.h"
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/kill_switch.h"
 #include "core/config/change/planner.h"

@@ -134,15 +134,14 @@ void draft_add_compare(struct change_set *c, struct span key, const struct kv_ve
     c->guards[c->n_guards++] = mod_revision_equals(key, seen ? seen->mod_revision : 0);
 }
 
-void draft_require_unchanged(struct change_set *c, const struct draft *d,
-                                    struct arena *arena)
+void draft_require_unchanged(struct change_set *c, const struct draft *d, struct arena *arena)
 {
     draft_add_compare(c, draft_key(arena, d->id, ""), d->record);
     draft_add_compare(c, draft_key(arena, d->id, "/state"), d->state_key);
 }
 
 void draft_put_state(struct change_set *c, const struct draft *d, enum draft_state state,
-                      int64_t at_ms, struct span why, struct arena *arena)
+                     int64_t at_ms, struct span why, struct arena *arena)
 {
     struct buf b;
     struct jsonw w;
@@ -191,7 +190,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", c->draft->text);
     jsonw_put_bool_if_set(&w, "author_too",
-                          with_scope && draft_required_approvals(c, kv, arena).author_too);
+                          with_scope && draft_needed_approvals(c, kv, d).author_too);
     if (with_scope && !draft_write_impact_json_for_approval(&w, c, kv, arena))
         change_set_add_error(c, ERR_REFERENCE_LIMIT, SPAN_NONE, IMPACT_OVER_MESSAGE);
     jsonw_object_end(&w);
@@ -337,7 +336,7 @@ static void require_editor(struct change_set *c, const struct kv *kv, const stru
 }
 
 struct change_set *draft_copy_changed_items(const struct change_set *c, const struct kv *kv,
-                                             struct arena *arena)
+                                            struct arena *arena)
 {
     struct change_set *copy = ARENA_NEW(arena, struct change_set);
     *copy = *c;
@@ -418,7 +417,7 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
     struct span events = draft_key(arena, d->id, "/");
     if (!c->n_faults && fair_share_is_reached(c->world, kv, events, DRAFT_COMMENTS_MAX, arena))
         draft_add_error(c, ERR_DRAFT_STATE,
-                  "its remaining comments and reviews are kept for other users");
+                        "its remaining comments and reviews are kept for other users");
 }
 
 /* Names the first change that the caller is not allowed to propose, and the verb that it needs. */
@@ -429,7 +428,8 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
     if (c->n > TXN_CHANGES_MAX && !(c->n_faults && c->faults[0].err == ERR_BAD_REQUEST) &&
         draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) != ERR_OK) {
         c->n_faults = 0;
-        draft_add_error(c, ERR_PERMISSION_DENIED, "permission denied: a proposal needs read on its keys");
+        draft_add_error(c, ERR_PERMISSION_DENIED,
+                        "permission denied: a proposal needs read on its keys");
         return;
     }
     for (size_t i = 0; i < c->n; i++) {
@@ -509,7 +509,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
 }
 
 void draft_require_no_writes(struct change_set *c, struct span from, struct span to,
-                              const struct kv *kv)
+                             const struct kv *kv)
 {
     CHECK(c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards++] = (struct kv_compare){ .key = from,
@@ -520,7 +520,7 @@ void draft_require_no_writes(struct change_set *c, struct span from, struct span
 }
 
 void draft_require_no_new_events(struct change_set *c, const struct draft *d, const struct kv *kv,
-                                  struct arena *arena)
+                                 struct arena *arena)
 {
     draft_require_no_writes(c, draft_key(arena, d->id, "/0"), draft_key(arena, d->id, "/:"), kv);
 }
@@ -536,7 +536,7 @@ static bool caller_is_ordinary_author(const struct change_set *c, const struct d
 static void require_approval_to_count(struct change_set *c, const struct draft *d,
                                       const struct kv *kv, struct arena *arena)
 {
-    struct draft_required_approvals needed = draft_required_approvals(c, kv, arena);
+    struct draft_required_approvals needed = draft_needed_approvals(c, kv, d);
     const char *why = draft_why_caller_cannot_approve(c, kv, d, arena);
     if (needed.over)
         draft_add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
@@ -601,13 +601,15 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
     for (size_t i = 0; i < d->n_events; i++)
         reviewed = reviewed || !span_equal(d->events[i].by, kv_author(kv, d->record));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
-        draft_add_error(c, ERR_DRAFT_STATE,
-                  "it is published or rejected, so its author cannot delete it: ask its reviewer "
-                  "or root");
+        draft_add_error(
+            c, ERR_DRAFT_STATE,
+            "it is published or rejected, so its author cannot delete it: ask its reviewer "
+            "or root");
     else if (reviewed)
-        draft_add_error(c, ERR_DRAFT_STATE,
-                  "it has reviews or comments of other users, so its author cannot delete it: "
-                  "withdraw it with confman draft reject");
+        draft_add_error(
+            c, ERR_DRAFT_STATE,
+            "it has reviews or comments of other users, so its author cannot delete it: "
+            "withdraw it with confman draft reject");
     draft_require_no_new_events(c, d, kv, arena);
 }
 
@@ -621,9 +623,10 @@ static void check_earlier_rejections(struct change_set *c, const struct draft *d
         const struct draft_event *v = &d->events[i];
         if (span_is(v->type, "reject") && v->edit != kv_version(d->record) &&
             !span_equal(v->by, user) && !span_equal(v->by, kv_author(kv, d->record)))
-            draft_add_error(c, ERR_DRAFT_STATE,
-                      "another user rejected an earlier edit of it, so only that user or root can "
-                      "delete it: close it with confman draft reject");
+            draft_add_error(
+                c, ERR_DRAFT_STATE,
+                "another user rejected an earlier edit of it, so only that user or root can "
+                "delete it: close it with confman draft reject");
     }
 }
 
@@ -636,9 +639,10 @@ static void check_final_reviews(struct change_set *c, const struct draft *d, con
         bool approved = d->state == DRAFT_PUBLISHED && span_is(v->type, "approve");
         bool rejected = span_is(v->type, "reject") && !span_equal(v->by, author);
         if ((approved || rejected) && !span_equal(v->by, user))
-            draft_add_error(c, ERR_DRAFT_STATE,
-                      "it is published or rejected and has another user's review: ask root to "
-                      "delete it");
+            draft_add_error(
+                c, ERR_DRAFT_STATE,
+                "it is published or rejected and has another user's review: ask root to "
+                "delete it");
     }
 }
 
@@ -708,7 +712,8 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         UNREACHABLE("not a change of one that is there");
     }
     if (events >= (c->draft->verb == DRAFT_REJECT ? DRAFT_EVENTS_MAX : DRAFT_COMMENTS_MAX))
-        draft_add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
+        draft_add_error(c, ERR_DRAFT_STATE,
+                        "it has 200 comments and reviews, which is all it can have");
     /* The errors describe the draft's state, so only a caller who may read it gets them. */
     enum err denial = c->n_faults ? draft_authorize_view(c, d, arena) : ERR_OK;
     if (denial != ERR_OK)

@@ -5,6 +5,7 @@
 #include "core/account/account.h"
 #include "core/bearer/bearer.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/config/change/draft_int.h"
 #include "core/config/guard/impact.h"
 #include "core/rollout/rollout.h"
 
@@ -123,6 +124,24 @@ struct auth_names draft_key_holders(const struct config_callbacks *callbacks, co
 
 /* ---- drafts ---- */
 
+static struct guard_requirements find_demands(const struct change_set *c, const struct kv *kv,
+                                              const struct draft *d)
+{
+    struct draft_cache *cache = d->cache;
+    if (!cache->demands) {
+        cache->demands = ARENA_NEW(cache->arena, struct guard_requirements);
+        *cache->demands = guard_find_demands(c, kv, GUARD_APPROVALS, cache->arena);
+    }
+    return *cache->demands;
+}
+
+struct draft_required_approvals draft_needed_approvals(const struct change_set *c,
+                                                       const struct kv *kv, const struct draft *d)
+{
+    struct guard_requirements all = find_demands(c, kv, d);
+    return (struct draft_required_approvals){ all.approvals, all.author_too, all.over };
+}
+
 struct judge {
     const struct kv *kv;
     const struct draft *draft;
@@ -136,7 +155,7 @@ static struct judge open_judge(const struct change_set *c, const struct kv *kv,
 {
     return (struct judge){ .kv = kv,
                            .draft = d,
-                           .demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena),
+                           .demands = find_demands(c, kv, d),
                            .key_holders = draft_key_holders(c->world, kv, d, arena) };
 }
 

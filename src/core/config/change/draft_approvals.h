@@ -26,6 +26,9 @@ struct auth_names draft_key_holders(const struct config_callbacks *callbacks, co
 void draft_add_key_holders(const struct change_set *c, const struct kv *kv, struct span user,
                            struct arena *arena, struct auth_names *out);
 
+/* Like draft_required_approvals, but analyzes a loaded draft's changes only once. */
+struct draft_required_approvals draft_needed_approvals(const struct change_set *c,
+                                                       const struct kv *kv, const struct draft *d);
 /* Returns why an approval by the caller would not count, or NULL. The caller must be a reviewer,
  * and `c` must hold the draft's changes. */
 const char *draft_why_caller_cannot_approve(const struct change_set *c, const struct kv *kv,

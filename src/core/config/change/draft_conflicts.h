@@ -37,6 +37,27 @@ void draft_refresh_state_from_its_rollout(const struct kv *kv, struct draft *d,
 bool draft_awaits_rollout_result(const struct kv *kv, const struct draft *d,
                                  const struct rollout *r, bool done, struct arena *arena);
 
+/* ---- draft_schedule.c, draft_record.c ---- */
+
+/* The other scheduled drafts that change one of a draft's keys, in the order of their times. */
+struct draft_neighbors {
+    int64_t earlier[DRAFT_NEIGHBORS_MAX], later[DRAFT_NEIGHBORS_MAX];
+    size_t n_earlier, n_later;
+    bool is_first; /* No draft at all is scheduled earlier. */
+    /* Why the draft would fail after the earlier ones, and why a later one would fail after it. */
+    const char *refusal, *warning;
+};
+/* Finds them for the time at_ms. `c` must hold the draft's changes, in their original order. */
+struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
+                                            int64_t at_ms, const struct kv *kv,
+                                            struct arena *arena);
+/* Sets `undoes_schedule` in the items that have no effect now, but whose key a scheduled draft
+ * other than `own` will change. Returns true if there are any. */
+bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv *kv,
+                             struct arena *arena);
+/* Returns the key of a stored draft's first change without parsing the others, or an empty span. */
+struct span draft_peek_first_key(const struct kv_version *record, struct arena *arena);
+
 /* ---- draft_permissions.c ---- */
 
 /* False if the approvals are void, because the author may not propose the changes in `c`. A

@@ -277,8 +277,8 @@ static bool is_new(const struct closure *before, const struct dependency *d)
  * writes are left out. The dependencies are sorted by name first, because members may find them in
  * different orders.
  *
- * If an earlier scheduled draft will change the values first, today's say nothing about what is new.
- * Then all dependencies count. */
+ * If an earlier scheduled draft will change the values first, today's say nothing about what is
+ * new. Then all dependencies count. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
 {
     struct arena *arena = after->impact->arena;

@@ -2,6 +2,17 @@
 #pragma once
 #include "core/config/config_int.h"
 
+/* What is computed about a loaded draft on first use. */
+struct draft_cache {
+    struct arena *arena;
+    struct guard_requirements *demands;
+    /* The scheduled drafts that it has followed, and the number of keys examined to find them. */
+    struct draft_predecessor {
+        int64_t id, revision;
+    } * predecessors;
+    size_t n_predecessors, scanned;
+};
+
 static inline void draft_add_error(struct change_set *c, enum err e, const char *why)
 {
     change_set_add_error(c, e, SPAN_NONE, why);
@@ -45,14 +56,6 @@ bool draft_needs_planner(struct change_set *c, const struct draft *d, struct are
 
 /* ---- draft_schedule.c ---- */
 
-struct draft_predecessors {
-    struct arena *arena;
-    bool is_loaded;
-    size_t n, scanned; /* `scanned` counts the store keys that loading has examined. */
-    struct draft_predecessor {
-        int64_t id, revision;
-    } * items;
-};
 bool draft_has_predecessors(const struct draft *d, const struct kv *kv);
 /* True if `state` is the state key of a draft that was published while it was scheduled. */
 bool draft_was_published_on_schedule(const struct kv_version *state);

@@ -55,7 +55,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
                             struct arena *arena)
 {
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
-    struct draft_required_approvals g = draft_required_approvals(c, kv, arena);
+    struct draft_required_approvals g = draft_needed_approvals(c, kv, d);
     size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
     c->consent->approvals = (int64_t)given;
     if (g.over)
@@ -193,7 +193,7 @@ static struct change_set without_switch_offs(const struct change_set *c, struct 
 }
 
 /* Validates the write as if it were due. An active rollout can have ended by then, and an earlier
- * draft can have removed a reference. The planner has validated a large draft, but as a proposal. */
+ * draft can have removed a reference. The planner has validated a large draft as a proposal. */
 static enum err try_publication(const struct change_set *c, const struct draft *d, bool is_first,
                                 const struct kv *kv, struct arena *arena, struct config_errors *why)
 {

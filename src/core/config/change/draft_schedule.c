@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/draft_approvals.h"
+#include "core/config/change/draft_conflicts.h"
 #include "core/config/change/draft_int.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -37,33 +38,32 @@ bool draft_was_published_on_schedule(const struct kv_version *state)
 
 bool draft_has_predecessors(const struct draft *d, const struct kv *kv)
 {
-    struct draft_predecessors *p = d->predecessors;
-    if (p->is_loaded || !d->since_ms)
-        return p->n > 0;
+    struct draft_cache *p = d->cache;
+    if (p->predecessors || !d->since_ms)
+        return p->n_predecessors > 0;
     struct kv_range range = { .key = keys_prefix(KEYS_DRAFT),
                               .range_end = keys_prefix_end(KEYS_DRAFT) };
     struct kv_range_result all;
     enum err e = kv_range(kv, &range, p->arena, &all);
     CHECK(e == ERR_OK);
-    p->is_loaded = true;
     p->scanned = all.n;
-    p->items = ARENA_ARRAY(p->arena, struct draft_predecessor, all.n + 1);
+    p->predecessors = ARENA_ARRAY(p->arena, struct draft_predecessor, all.n + 1);
     for (size_t i = 0; i < all.n; i++) {
         const struct kv_version *v = all.items[i];
         if (kv_updated_ms(v) >= d->since_ms && draft_was_published_on_schedule(v) &&
             (d->state == DRAFT_SCHEDULED || draft_key_is_newer(d->state_key, v)))
-            p->items[p->n++] =
+            p->predecessors[p->n_predecessors++] =
                 (struct draft_predecessor){ draft_id_of_state_key(kv_key(v)), v->mod_revision };
     }
-    return p->n > 0;
+    return p->n_predecessors > 0;
 }
 
 /* Returns the ID of the predecessor that wrote `v`, or 0. */
 static int64_t find_writer(const struct draft *d, const struct kv *kv, const struct kv_version *v)
 {
-    for (size_t i = 0; draft_has_predecessors(d, kv) && i < d->predecessors->n; i++)
-        if (d->predecessors->items[i].revision == v->mod_revision)
-            return d->predecessors->items[i].id;
+    for (size_t i = 0; draft_has_predecessors(d, kv) && i < d->cache->n_predecessors; i++)
+        if (d->cache->predecessors[i].revision == v->mod_revision)
+            return d->cache->predecessors[i].id;
     return 0;
 }
 
@@ -127,7 +127,7 @@ static bool switches_off(const struct change *x, struct arena *arena)
 static bool may_follow_switch_off(const struct draft *d, size_t i, const struct change *x,
                                   int64_t switcher, const struct kv *kv)
 {
-    struct arena *arena = d->predecessors->arena;
+    struct arena *arena = d->cache->arena;
     const struct kv_version *base;
     if (switches_off(x, arena))
         return true;
@@ -148,7 +148,7 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
     if (!trace_base(d, i, kv, x->key, &base))
         return true;
     return now && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
-           flagset_is_flag_switched_off(kv_value(now), d->predecessors->arena) &&
+           flagset_is_flag_switched_off(kv_value(now), d->cache->arena) &&
            !may_follow_switch_off(d, i, x, find_writer(d, kv, now), kv);
 }
 
@@ -214,7 +214,7 @@ static bool walk_scheduled_changes(struct walk *w)
         for (size_t k = 0; k < c->n && k < d.base->n; k++)
             if (!draft_base_key_was_modified(&d, k, w->kv, &c->items[k]))
                 w->visit(w, &d, k, &c->items[k]);
-        bytes += d.predecessors ? d.record->value_size + d.predecessors->scanned : 0;
+        bytes += d.cache ? d.record->value_size + d.cache->scanned : 0;
         arena_reset(&w->scratch);
     }
     arena_close(&w->scratch);
