@@ -332,7 +332,9 @@ static struct part *merge(const struct part *old, const struct item **changed, s
     p->revision = revision;
     p->items = ARENA_ARRAY(&p->arena, struct item, old->n + n + 1);
     while (i < old->n || k < n) {
-        int order = i == old->n ? 1 : k == n ? -1 : span_compare(old->items[i].key, changed[k]->key);
+        int order = i == old->n ? 1
+                    : k == n    ? -1
+                                : span_compare(old->items[i].key, changed[k]->key);
         if (order < 0) {
             part_put(p, &old->items[i++]);
             continue;

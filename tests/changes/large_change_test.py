@@ -190,8 +190,9 @@ class Races(Calls):
 
     def test_a_target_changes_or_is_deleted(self):
         self.call("PUT", "/v1/schemas/app/y", AT_MOST_10)
-        for other in ("PUT", "/v1/config/other", dict(value=50)), ("DELETE", "/v1/config/other", None):
+        for method, body in ("PUT", dict(value=50)), ("DELETE", None):
             self.node.rest.set_config("other", 5)
+            other = (method, "/v1/config/other", body)
             self.assertEqual(self.race(other, dict(many(), y=dict(p="${other}")))[1], 422)
         self.assertEqual(self.stored(), {})
 
@@ -237,7 +238,8 @@ def test_it_commits_beside_a_steady_writer_of_its_keys():
             for i in itertools.takewhile(lambda _, a=answer: not a.done(), itertools.count()):
                 leader.rest.set_config("app/k%05d" % (i * 97 % 3000), "writer")
             assert answer.result().status == 200, answer.result()
-            path = "/v1/export?format=json&prefix=app/&revision=%d" % answer.result().json["revision"]
+            revision = answer.result().json["revision"]
+            path = "/v1/export?format=json&prefix=app/&revision=%d" % revision
             assert member.rest.ask("GET", path).json == many("round %d" % round_, 3000)
 
 
@@ -354,5 +356,5 @@ class Roles(Rest):
         self.assertEqual((done.status, done.json.get("changed")), (200, 131), done)
         # A value that is unchanged would not be written, but the count would confirm the guess.
         guess = [dict(key="app/" + key, value="w") for key in many(count=130)]
-        self.problem(self.call("POST", "/v1/txn", *ann,
-                               body=json.dumps([*guess, dict(key="x/hidden", value=1)]).encode()), 403)
+        body = json.dumps([*guess, dict(key="x/hidden", value=1)]).encode()
+        self.problem(self.call("POST", "/v1/txn", *ann, body=body), 403)

@@ -754,7 +754,8 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = check_conditions(m, &c.request, arena);
     *changes = NULL;
     *n_changes = 0;
-    bool may_be_long = !a.group && !c.request.goal && !c.request.basis && !must_put_fence(&c.request);
+    bool may_be_long =
+        !a.group && !c.request.goal && !c.request.basis && !must_put_fence(&c.request);
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;

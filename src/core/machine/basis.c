@@ -6,9 +6,17 @@
 
 enum { PAGE_VERSIONS = 256 };
 
+/* Validation reads a name in every environment that inherits it. Leaving the environment out keeps
+ * the basis in proportion to the change, however many of those there are. */
 uint32_t basis_hash(struct span key)
 {
-    return crc32c(0, key.data, key.len);
+    struct span root = keys_prefix(KEYS_CONFIG);
+    root = span_starts(key, root) ? root : keys_prefix(KEYS_FLAG);
+    if (!span_starts(key, root))
+        return crc32c(0, key.data, key.len);
+    struct span name = span_from(key, root.len);
+    (void)span_cut(&name, '/');
+    return crc32c((uint32_t)root.len, name.data, name.len);
 }
 
 static bool is_in_ranges(const struct request_basis *b, struct span key)

@@ -283,7 +283,7 @@ void call_resume(struct call_request *request);
 enum err call_charge_write_to_rate_limits(struct call_request *request,
                                           const struct request *counted,
                                           const struct request *r) MUST_CHECK;
-/* Like call_charge_write_to_rate_limits, but takes a list of keys, which must already be authorized. */
+/* Like call_charge_write_to_rate_limits, but takes a list of keys, which must be authorized. */
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Updates request->user after a protocol has authenticated the caller by itself and called

@@ -289,6 +289,15 @@ static bool changes_project(const struct draft *d, struct span project)
     return matches;
 }
 
+static bool matches_filters(const struct rest_call *call, const struct kv *kv,
+                            const struct draft *d)
+{
+    const struct draft_request *ask = call->change->draft;
+    return (!ask->state.len ||
+            span_equal(ask->state, draft_state_name(draft_effective_state(call->world, kv, d)))) &&
+           draft_matches_environment(d, ask->environment) && changes_project(d, ask->project);
+}
+
 /* Writes the drafts among `keys`. Returns true if it has reached the end of the page. */
 static bool write_page(struct jsonw *w, const struct rest_call *call, struct draft_listing *l,
                        const struct kv *kv, const struct kv_range_result *keys, struct arena *arena)
@@ -328,9 +337,7 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         }
         l->bytes += d.record->value_size;
         l->last = d.id;
-        if ((ask->state.len && !span_equal(ask->state, draft_state_name(draft_effective_state(
-                                                           call->world, kv, &d)))) ||
-            !draft_matches_environment(&d, ask->environment) || !changes_project(&d, ask->project))
+        if (!matches_filters(call, kv, &d))
             continue;
         jsonw_object(w);
         head_write(w, call, kv, &d, &scratch);

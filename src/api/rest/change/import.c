@@ -67,8 +67,8 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "if_plan parts partial nested numbers_as_text references_as_text select replace retype keep "
-        "new_environment confirm force wait";
+        "if_plan parts partial nested numbers_as_text references_as_text select replace retype "
+        "keep new_environment confirm force wait";
     return ERR_BAD_REQUEST;
 }
 

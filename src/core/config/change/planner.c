@@ -536,23 +536,16 @@ static void repeat_reader(void *context, void *reader)
 
 struct referrer {
     struct change_planner *p;
-    const struct kv *kv;
     struct arena *arena;
-    struct environment_names environments; /* listed on first use */
 };
 
 /* A new reference widens what a change of its target affects. No unit has read the referring key,
- * so this counts as a write of the target, in any environment. */
+ * so this counts as a write of the target. The index ignores the environment of a key. */
 static void repeat_for_target(void *context, const struct reference *r)
 {
     struct referrer *x = context;
-    if (r->secret)
-        return;
-    if (!x->environments.n)
-        x->environments = environment_list(x->kv, x->arena);
-    for (size_t i = 0; i < x->environments.n; i++)
-        read_index_visit(&x->p->w.reads,
-                         config_build_store_key(x->arena, x->environments.items[i], r->key),
+    if (!r->secret)
+        read_index_visit(&x->p->w.reads, config_build_store_key(x->arena, SPAN_NONE, r->key),
                          repeat_reader, x->p);
 }
 
@@ -578,7 +571,7 @@ static bool follow_history(struct change_planner *p, const struct kv *kv)
     struct work_done *w = &p->w;
     const struct kv_version *page[HISTORY_WRITES];
     struct arena arena;
-    struct referrer x = { .p = p, .kv = kv, .arena = &arena };
+    struct referrer x = { p, &arena };
     bool is_lost = w->history.revision <= kv_compact_revision(kv) ||
                    w->auth_revision != auth_revision(p->c->world->machine->auth);
     size_t n = is_lost ? 0 : kv_past(kv, &w->history, page, HISTORY_WRITES);

@@ -1,5 +1,5 @@
 /* Writes at random between a planner's steps, and between its last step and the commit. Whatever
- * is committed must be what a new planner, which nobody disturbs, makes of the state just before. */
+ * is committed must be what a new planner, which nobody disturbs, makes of the state before. */
 #include "core/config/change/planner.h"
 #include "base/format.h"
 #include "base/prng.h"

@@ -1,4 +1,4 @@
-/* read_index: remembers who has read which keys and ranges, to find the readers of a written key. */
+/* read_index: remembers who has read which keys and ranges, to find the readers of a write. */
 #pragma once
 #include "base/map.h"
 #include "base/tree.h"
@@ -16,7 +16,7 @@ void read_index_open(struct read_index *x, struct alloc *alloc);
 void read_index_close(struct read_index *x);
 /* range_end is as in struct kv_range. */
 void read_index_add(struct read_index *x, struct span key, struct span range_end, void *reader);
-/* Visits each reader of the key, maybe more than once, and rarely one of another key. */
+/* Visits each reader of the key, or of another with its basis_hash, maybe more than once. */
 void read_index_visit(const struct read_index *x, struct span key,
                       void (*visit)(void *context, void *reader), void *context);
 /* Returns everything that was read. It is valid until the index changes. */

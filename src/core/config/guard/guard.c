@@ -735,7 +735,8 @@ static struct guard_count *count_of(struct guard_counts *all, struct span enviro
     return &all->items[all->n++];
 }
 
-void guard_counts_add(struct guard_counts *all, const struct guard_counts *more, struct arena *arena)
+void guard_counts_add(struct guard_counts *all, const struct guard_counts *more,
+                      struct arena *arena)
 {
     for (const struct guard_count *x = more->items; x < more->items + more->n; x++) {
         struct guard_count *c = count_of(all, x->environment, x->name, x->flags, arena);

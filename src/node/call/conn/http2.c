@@ -15,7 +15,7 @@ struct net_stream *call_on_h2_stream_open(struct net_conn *c)
     return call->stream = &call->own_stream;
 }
 
-/* Buffers data beyond the normal body limit. As over HTTP/1.1, only a few routes may be that large. */
+/* Buffers data beyond the normal body limit. As over HTTP/1.1, only a few routes take so much. */
 static void buffer_large_body(struct call *call, struct span data)
 {
     const struct serve *s = call->node->state.serve;
