@@ -1,6 +1,7 @@
 /* Decides whether history has touched what a transaction was planned from. */
 #include "base/crc.h"
 #include "base/map.h"
+#include "base/text.h"
 #include "core/keys/keys.h"
 #include "core/machine/machine.h"
 
