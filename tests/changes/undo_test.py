@@ -105,6 +105,12 @@ class UndoTest(Base):
                 answer = stranger.expect(403, "POST", "rollback", undo)
                 self.assertNotIn("a 0", answer.text)
 
+    def test_a_filter_does_not_spell_out_a_hidden_name(self) -> None:
+        revision = self.set("hidden", 1)
+        for prefix in "h", "x":
+            self.shop.rest["owner"].expect(403, "POST", "rollback",
+                                           dict(undo=revision, prefix=self.prefix + prefix))
+
     def test_the_command_line_keeps_long_numbers(self) -> None:
         number = "1234567890123456789012.50"
         revision = self.dev.post(self.path, b'{"a": %s}' % number.encode())["revision"]

@@ -58,7 +58,7 @@ static void warn(const struct undoing *x, const char *text)
 static bool is_selected(const struct undoing *x, struct span key)
 {
     bool matches = timeline_query_matches_key(&x->u->only, key);
-    bool is_readable = (matches || x->u->batch) && config_caller_may_read(x->c->world, key);
+    bool is_readable = config_caller_may_read(x->c->world, key);
     if (x->u->batch && !is_readable)
         refuse(x, ERR_PERMISSION_DENIED, err_native_text(ERR_PERMISSION_DENIED));
     else if (x->u->batch && !matches)
@@ -66,7 +66,8 @@ static bool is_selected(const struct undoing *x, struct span key)
                "it has changes outside this environment; omit environment to undo all of them");
     else if (matches && !is_readable)
         warn(x, "it also changed objects that you may not read, and those stay as they are");
-    x->u->has_unreadable |= matches && !is_readable;
+    /* If this depended on the filter, the kind of refusal would spell out a hidden name. */
+    x->u->has_unreadable |= !is_readable;
     return matches && is_readable;
 }
 
