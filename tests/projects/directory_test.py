@@ -126,6 +126,29 @@ class Records(DirectoryTest):
                           self.cli("plan", status=1, token=self.shop.tokens["owner"]))
 
 
+class HiddenObjects(DirectoryTest):
+    def test_a_change_of_type_does_not_reveal_rollouts(self):
+        self.root.put("flags/theirs?environment=dev", dict(FLAG, defaultVariant="off"))
+        self.root.post("rollouts?environment=dev", dict(
+            changes=[dict(kind="flag", key="theirs", value=FLAG)], waves=[dict(percent=50)],
+            bake_s=3600))
+        self.put("shop/n", 1)
+        body = dict(owns=dict(flags=["*"]), objects=dict(configs={"dev/shop/n": "text"}))
+        answer = self.shop.rest["developer"].expect(403, "POST", "apply?dry_run=true", body)
+        self.assertNotIn("theirs", answer.text)
+
+    def test_the_deletion_of_a_project_does_not_reveal_its_members(self):
+        add_user(self.root, "reader")
+        self.root.put("projects/bar", dict(environments=["dev"], owner="shop-owner"))
+        self.root.put("roles/reader", dict(permissions=[dict(right="read", prefix="confman/")]))
+        self.root.put("users/reader", dict(roles=["reader"]))
+        reader = self.root.using(token=self.root.login("reader"))
+        self.assertNotIn("members", reader.get("projects/bar"))
+        answer = reader.expect(403, "POST", "apply?dry_run=true&prune=true",
+                               dict(owns=dict(projects=["bar"])))
+        self.assertNotIn("shop-owner", answer.text)
+
+
 class Pruning(DirectoryTest):
     def test_projects_that_the_directory_does_not_mention_stay_whole(self):
         for name, parent in (("base", None), ("dev", "base"), ("unused", None)):

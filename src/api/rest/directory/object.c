@@ -142,7 +142,9 @@ void directory_refuse(struct directory *d, enum err e, const struct managed_obje
     if (end && !error.pointer.len) /* Some parsers put the JSON pointer in front of the message. */
         error = (struct directory_error){ end + 2,
                                           span_of(error.message, (size_t)(end - error.message)) };
-    d->err = d->err == ERR_OK || e == ERR_BAD_REQUEST ? e : d->err;
+    /* The comparison goes on after a change of type, so that must not hide a denial. */
+    if (d->err == ERR_OK || d->err == ERR_TYPE_CHANGE || e == ERR_BAD_REQUEST)
+        d->err = e;
     if (d->n_faults++ >= DIRECTORY_ERRORS_MAX)
         return;
     d->faults[d->n_faults - 1] =

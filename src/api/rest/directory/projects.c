@@ -112,11 +112,15 @@ static void plan_project(struct directory *d, const struct managed_object *x)
 /* A deleted project takes its members along, whoever has added them. */
 static void remove_members(struct directory *d, struct span project)
 {
+    struct object_selector all = { KIND(MEMBER), ARENA_JOIN(&d->scratch, project, SPAN("/")),
+                                   true };
     struct auth_names users;
+    if (!directory_may_read(d, all))
+        return;
     auth_users(d->world->machine->auth, &d->scratch, &users);
     for (size_t i = 0; i < users.n; i++) {
-        struct managed_object x = { KIND(MEMBER), .name = ARENA_JOIN(&d->scratch, project,
-                                                                     SPAN("/"), users.items[i]) };
+        struct managed_object x = { KIND(MEMBER),
+                                    .name = ARENA_JOIN(&d->scratch, all.name, users.items[i]) };
         struct managed_object *owned = directory_find(&d->absent, x.kind, x.name);
         if (owned)
             owned->changes = true;
