@@ -1,5 +1,6 @@
 """A large change reaches other regions as one revision, wherever it was sent."""
 import contextlib
+import pathlib
 from collections.abc import Iterator
 from typing import Any
 
@@ -86,6 +87,32 @@ def test_a_repeated_change_is_applied_once(federation: Federation, level: str) -
         assert region.ask("POST", path, body, idempotency_key="once").json["code"] == \
             "region_repeated"
     assert eu.get(f"config/{level}00007")["value"] == "later"
+
+
+def test_a_directory_can_wait_for_a_global_quorum(tmp_path: pathlib.Path) -> None:
+    manifest = tmp_path / "confman.yaml"
+    apply = ("apply", str(tmp_path), "--consistency", "GLOBAL_QUORUM")
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.join()
+        manifest.write_text("{environment: default, configs: {k: 1}, roles: {r: {}}}")
+        eu.cli(*apply)
+        assert len(stored(us, "k")) == 1
+        manifest.write_text("{environment: default, configs: {k: 2}}")
+        with federation.without(us):
+            assert "majority" in eu.cli(*apply, status=3)
+        assert eu.get("config/k")["value"] == 1
+
+
+def test_an_undo_and_a_batch_name_the_same_change_everywhere(federation: Federation) -> None:
+    us = federation.regions[1]
+    us.do("POST", IMPORT, values("undone", 300, "a"))
+    batch = us.do("POST", IMPORT + "&wait=false", values("undone", 300, "b")).json
+    assert us.get("batches/%d" % batch["id"])["changed"] == 300
+    assert us.ask("POST", "rollback", dict(undo=batch["revision"])).json["code"] == \
+        "region_elsewhere"
+    federation.settle()
+    us.do("POST", "rollback", us.get("timeline?prefix=undone")["items"][0]["undo"])
+    assert_one_revision(federation, "undone", 300, "a")
 
 
 def test_a_mass_deletion_needs_a_confirmation(federation: Federation) -> None:

@@ -229,7 +229,7 @@ static struct span build_manifest(struct directory_command *r)
     return arena_take(r->arena, &b);
 }
 
-static int download(struct directory_command *r, const char *consistency)
+static int download(struct directory_command *r)
 {
     const struct options *o = &r->options;
     struct buf path;
@@ -239,8 +239,6 @@ static int download(struct directory_command *r, const char *consistency)
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "kinds", option_text(o, "kinds"));
     path_query(&path, "project", r->project.len ? o->project : NULL);
-    if (consistency && !space_separated_list_contains("serializable linearizable", consistency))
-        path_query(&path, "consistency", consistency);
     return directory_explain(r,
                              directory_send(r, "GET", arena_take_text(r->arena, &path), SPAN_NONE));
 }
@@ -254,7 +252,7 @@ int directory_run_export_command(const struct options *o, struct arena *arena)
     directory_command_open(&r, o, arena);
     int status = check_empty(folder);
     if (status == EXIT_DONE)
-        status = download(&r, o->consistency);
+        status = download(&r);
     if (status == EXIT_DONE)
         status = make_folder(folder);
     if (status == EXIT_DONE)

@@ -15,7 +15,10 @@ void directory_command_open(struct directory_command *r, const struct options *o
 {
     *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = r->options.patient = true;
-    r->options.consistency = NULL; /* The server compares with its latest state. */
+    /* These levels would only select a member, whose state the server brings up to date anyway. */
+    if (o->consistency &&
+        space_separated_list_contains("serializable linearizable", o->consistency))
+        r->options.consistency = NULL;
     r->project = span_text(o->project ? o->project : "");
     arena_open(&r->scratch, &cli_heap);
 }
