@@ -346,6 +346,19 @@ class Plans(DirectoryTest):
         self.write(owns={"prefix_quotas": ["a"]}, prefix_quotas=quotas((16, 17)))
         self.cli("apply", "tree", "--prune")
 
+    def test_a_new_flag_that_inherits_a_switch_gets_a_warning(self):
+        self.node.rest.put("environments/eu", {"parent": "prod"})
+        self.node.rest.put("flags/f?environment=prod", FLAG)
+        self.cli("flag", "disable", "f", "-e", "prod")
+        self.write(environment="eu", flags={"f": FLAG})
+        self.assertIn("flag eu/f stays switched off", self.cli("apply", "tree"))
+
+    def test_the_warning_of_the_transaction_is_shown(self):
+        self.write(flags={"f": dict(FLAG, metadata={"public": True})})
+        warning = self.node.rest.post("txn?environment=prod&dry_run=true", [
+            {"kind": "flag", "key": "f", "value": dict(FLAG, metadata={"public": True})}])["warning"]
+        self.assertIn(self.plan()["warnings"][0], warning)
+
     def test_a_mistyped_environment_gets_one_warning(self):
         self.write(environment="prods", configs=numbered(2))
         self.assertEqual(self.plan(status=1)["warnings"], [

@@ -299,6 +299,9 @@ static bool compare(struct apply *x)
 static void note_change(struct apply *x, const struct jdoc *result)
 {
     bool is_proposed = x->rest->apply->change.as != CHANGE_NOW;
+    struct span warning = jdoc_get_text(result, "warning");
+    if (warning.len)
+        directory_warn(&x->d, "%.*s", SPAN_ARG(warning));
     x->stage = is_dry_run(x) ? ANSWERING : STEPPING;
     if (is_dry_run(x))
         return;

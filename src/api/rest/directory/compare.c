@@ -2,6 +2,7 @@
 #include "api/rest/directory/directory_int.h"
 #include "base/crc.h"
 #include "core/config/change/flag_hash.h"
+#include "core/flagset/switch.h"
 #include "core/mount/mount.h"
 
 void directory_open(struct directory *d, struct alloc *alloc)
@@ -115,6 +116,10 @@ static void plan_txn_item(struct directory *d, const struct managed_object *x)
         directory_fail(d, c.faults[0].err, x, "%s", c.faults[0].detail);
     else
         directory_add_write(d, c.items[0]);
+    /* A new flag takes the switch of the inherited one. For a stored flag, loading has warned. */
+    if (c.flags.stay_off.n && !x->before.len &&
+        flagset_switch_of(x->after, &d->scratch) == FLAG_IS_ON)
+        directory_warn_of_switch(d, x);
 }
 
 static void plan_put(struct directory *d, const struct managed_object *x)

@@ -81,6 +81,11 @@ void directory_check_bounds(struct directory *d, const struct managed_object *x)
 
 void directory_add_write(struct directory *d, struct change x);
 
+/* ---- flags.c ---- */
+
+/* Says that a flag stays off, although its file has it on. */
+void directory_warn_of_switch(struct directory *d, const struct managed_object *flag);
+
 /* ---- projects.c ---- */
 
 /* Adds the compares that keep valid what the changes of projects were planned from. */

@@ -5,6 +5,12 @@
 
 enum { PAGE_KEYS = 100 };
 
+void directory_warn_of_switch(struct directory *d, const struct managed_object *flag)
+{
+    directory_warn(d, "%s stays switched off; confman flag enable switches it on",
+                   directory_label(flag->kind, flag->name, &d->scratch));
+}
+
 struct view {
     struct directory *d;
     bool after; /* The planned writes count as applied. */

@@ -159,8 +159,7 @@ static struct span flag_as_in_file(struct directory *d, const struct managed_obj
     bool stays_off = flagset_switch_of(next, arena) != FLAG_IS_ON &&
                      flagset_switch_of(now, arena) > flagset_switch_of(x->after, arena);
     if (stays_off)
-        directory_warn(d, "%s stays switched off; confman flag enable switches it on",
-                       directory_label(x->kind, x->name, arena));
+        directory_warn_of_switch(d, x);
     if (written && !jdoc_compare(written, stored, &steps, UINT64_MAX))
         return x->after;
     return stays_off ? flagset_clear_switch(now, arena) : now;
