@@ -201,10 +201,10 @@ static void plan_defined(struct directory *d, struct managed_object *x)
     if (x->kind->has_settings)
         check_omissions(d, x);
     (void)directory_split_name(x->kind, x->name, &environment);
-    if (x->kind == KIND(FLAG) && !directory_find(&d->flag_environments, x->kind, environment)) {
-        directory_add(d, &d->flag_environments, x->kind, environment);
-        directory_sort(d, &d->flag_environments);
-    }
+    struct directory_objects *seen = &d->flag_environments; /* Its flags follow each other. */
+    if (x->kind == KIND(FLAG) &&
+        !(seen->n && span_equal(seen->items[seen->n - 1].name, environment)))
+        directory_add(d, seen, x->kind, environment);
 }
 
 /* Returns false if there are too many changes, which ends the comparison at once. */

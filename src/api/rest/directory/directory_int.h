@@ -25,6 +25,7 @@ void directory_sort(struct directory *d, struct directory_objects *list);
 struct managed_object *directory_find(const struct directory_objects *list,
                                       const struct object_kind *kind, struct span name);
 bool directory_selects(struct object_selector s, struct span name);
+bool directory_selects_any(struct object_selector s, const struct directory_objects *list);
 /* No name in the sorted list may be a prefix of another. */
 bool directory_has_prefix_of(const struct directory_objects *prefixes,
                              const struct object_kind *kind, struct span name);

@@ -34,9 +34,9 @@ void directory_sort(struct directory *d, struct directory_objects *list)
     directory_sort_array(list->items, list->n, sizeof(*list->items), compare_objects, &d->scratch);
 }
 
-/* Returns the object of this kind with the greatest name up to `name`, or NULL. */
-static struct managed_object *find_floor(const struct directory_objects *list,
-                                         const struct object_kind *kind, struct span name)
+/* Counts the objects that do not sort after the given one. */
+static size_t count_up_to(const struct directory_objects *list, const struct object_kind *kind,
+                          struct span name)
 {
     const struct managed_object wanted = { .kind = kind, .name = name };
     size_t low = 0, high = list->n;
@@ -47,7 +47,15 @@ static struct managed_object *find_floor(const struct directory_objects *list,
         else
             high = middle;
     }
-    return low && list->items[low - 1].kind == kind ? &list->items[low - 1] : NULL;
+    return low;
+}
+
+/* Returns the object of this kind with the greatest name up to `name`, or NULL. */
+static struct managed_object *find_floor(const struct directory_objects *list,
+                                         const struct object_kind *kind, struct span name)
+{
+    size_t n = count_up_to(list, kind, name);
+    return n && list->items[n - 1].kind == kind ? &list->items[n - 1] : NULL;
 }
 
 struct managed_object *directory_find(const struct directory_objects *list,
@@ -60,6 +68,14 @@ struct managed_object *directory_find(const struct directory_objects *list,
 bool directory_selects(struct object_selector s, struct span name)
 {
     return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
+}
+
+bool directory_selects_any(struct object_selector s, const struct directory_objects *list)
+{
+    size_t next = count_up_to(list, s.kind, s.name);
+    return directory_find(list, s.kind, s.name) ||
+           (next < list->n && list->items[next].kind == s.kind &&
+            directory_selects(s, list->items[next].name));
 }
 
 bool directory_has_prefix_of(const struct directory_objects *prefixes,

@@ -4,22 +4,16 @@
  * delete objects that the directory's authors have never seen in a plan. */
 #include "api/rest/directory/directory_int.h"
 
-static bool matches_any(struct object_selector s, const struct directory_objects *list)
-{
-    for (size_t i = 0; s.is_prefix && i < list->n; i++)
-        if (list->items[i].kind == s.kind && directory_selects(s, list->items[i].name))
-            return true;
-    return directory_find(list, s.kind, s.name) != NULL;
-}
-
 static bool files_use_environment(struct directory *d, struct span name)
 {
     struct span below = ARENA_JOIN(&d->scratch, name, SPAN("/"));
     return directory_find(&d->defined, KIND(ENVIRONMENT), name) ||
            directory_find(&d->defined, KIND(SHARED_RULES), name) ||
-           matches_any((struct object_selector){ KIND(CONFIG), below, true }, &d->defined) ||
-           matches_any((struct object_selector){ KIND(SEGMENT), below, true }, &d->defined) ||
-           matches_any((struct object_selector){ KIND(FLAG), below, true }, &d->defined);
+           directory_selects_any((struct object_selector){ KIND(CONFIG), below, true },
+                                 &d->defined) ||
+           directory_selects_any((struct object_selector){ KIND(SEGMENT), below, true },
+                                 &d->defined) ||
+           directory_selects_any((struct object_selector){ KIND(FLAG), below, true }, &d->defined);
 }
 
 /* Returns what the entry lacks at its start to match an object of the files, or an empty span. */
@@ -74,7 +68,9 @@ bool directory_warn_of_idle_owns(struct directory *d)
                                              : &d->owned_names.items[d->at];
     struct object_selector s = { entry->kind, entry->name, is_prefix };
     const char *mistake =
-        matches_any(s, &d->defined) || matches_any(s, &d->absent) ? NULL : find_mistake(d, s);
+        directory_selects_any(s, &d->defined) || directory_selects_any(s, &d->absent)
+            ? NULL
+            : find_mistake(d, s);
     if (mistake)
         directory_warn(d, "owns.%s: \"%.*s%s\" matches nothing, so it deletes nothing; %s",
                        s.kind->section, SPAN_ARG(s.name), is_prefix ? "*" : "", mistake);
