@@ -98,6 +98,15 @@ class Records(DirectoryTest):
         self.root.expect(404, "GET", "projects/cafe")
         self.assertEqual(self.configs("cafe/", "live"), {"cafe/a": 1})
 
+    def test_a_project_gets_an_environment_together_with_its_configs(self):
+        self.root.put("projects/pub", dict(environments=["dev"]))
+        pub = dict(environments=["dev", "trial"], service_environment="dev")
+        self.write(projects=dict(pub=pub), environment="prod", configs={"pub/a": 1})
+        self.assertIn("has no environment prod", self.cli("apply", status=1))
+        self.write(projects=dict(pub=pub), environment="trial", configs={"pub/a": 1})
+        self.cli("apply")
+        self.assertEqual(self.configs("pub/", "trial"), {"pub/a": 1})
+
     def test_two_new_projects_cannot_share_a_service(self):
         self.write(projects=dict(one=dict(services=["web"]), two=dict(services=["web"])),
                    members={"one/shop-owner": "owner"})

@@ -3,6 +3,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
+#include "core/config/change/segments.h"
 #include "core/config/project.h"
 #include "core/flagset/segment.h"
 
@@ -14,6 +15,17 @@ static bool same_owner(struct span a, struct span b)
         span_cut(&name, '/');
     size_t len = a.len - name.len + project_name_of(name).len + 1;
     return project_name_of(name).len && span_starts(b, span_of(a.data, len));
+}
+
+/* True if the set also writes the record of the key's project, which lists the key's environment. */
+static bool joins_project(const struct change_set *c, struct span key, struct arena *arena)
+{
+    struct change_subject s = change_subject_of(key);
+    struct span name = project_name_of(s.name);
+    const struct change *record = change_set_find(c, project_record_key(name, arena));
+    struct project p;
+    return record && project_parse(name, record->value, arena, &p) &&
+           project_has(p.environments, s.environment);
 }
 
 const char *rest_check_planned_environments(const struct rest_call *call, const struct kv *kv,
@@ -32,7 +44,9 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
             continue;
         last = x;
         arena_reset(&scratch);
-        error = project_environment_error(call->world, kv, x, call->names_environment, &scratch);
+        if (!joins_project(c, x->key, &scratch))
+            error =
+                project_environment_error(call->world, kv, x, call->names_environment, &scratch);
     }
     error = error ? arena_text(arena, span_text(error)) : NULL;
     arena_close(&scratch);
