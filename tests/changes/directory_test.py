@@ -354,9 +354,10 @@ class Plans(DirectoryTest):
         self.assertIn("flag eu/f stays switched off", self.cli("apply", "tree"))
 
     def test_the_warning_of_the_transaction_is_shown(self):
-        self.write(flags={"f": dict(FLAG, metadata={"public": True})})
-        warning = self.node.rest.post("txn?environment=prod&dry_run=true", [
-            {"kind": "flag", "key": "f", "value": dict(FLAG, metadata={"public": True})}])["warning"]
+        flag = dict(FLAG, metadata={"public": True})
+        self.write(flags={"f": flag})
+        warning = self.node.rest.post("txn?environment=prod&dry_run=true",
+                                      [{"kind": "flag", "key": "f", "value": flag}])["warning"]
         self.assertIn(self.plan()["warnings"][0], warning)
 
     def test_a_mistyped_environment_gets_one_warning(self):

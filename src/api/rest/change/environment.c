@@ -17,7 +17,7 @@ static bool same_owner(struct span a, struct span b)
     return project_name_of(name).len && span_starts(b, span_of(a.data, len));
 }
 
-/* True if the set also writes the record of the key's project, which lists the key's environment. */
+/* True if the set also writes the record of the key's project, and that lists its environment. */
 static bool joins_project(const struct change_set *c, struct span key, struct arena *arena)
 {
     struct change_subject s = change_subject_of(key);
