@@ -90,6 +90,16 @@ class SaleTest(ProjectTest):
         path = "flags/%s?environment=prod" % self.flag
         self.assertTrue(self.approver.get(path)["definition"]["kill"])
 
+    def test_a_switch_keeps_what_the_earlier_draft_has_set(self) -> None:
+        flag = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, environment="default", value=dict(percentage=100)))
+        for percentage, op in (20, "switch_off"), (5, "switch_on"):
+            drafts = self.draft(1, **flag, value=dict(percentage=percentage)), self.switch(op, 2)
+            self.assertEqual([self.due(x) for x in drafts], ["published"] * 2)
+            stored = self.approver.get("flags/%s?environment=prod" % self.flag)["definition"]
+            self.assertEqual((stored["percentage"], "kill" in stored),
+                             (percentage, op == "switch_off"))
+
     def test_a_schema_refuses_the_schedule(self) -> None:
         draft = self.draft(value=50)
         self.shop.rest["owner"].put("schemas/" + self.key, dict(maximum=10))

@@ -163,7 +163,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     struct change_set c = *call->change;
     c.items = NULL;
     c.n = c.cap = 0;
-    draft_parse_changes(&c, d, arena);
+    draft_load_changes(&c, d, kv, arena);
     head_write(w, call, kv, d, arena);
     if (c.draft->is_page) {
         items_write(w, &c, kv, d, arena);

@@ -549,7 +549,7 @@ static void require_approval_to_count(struct change_set *c, const struct draft *
 static void review(struct change_set *c, struct draft *d, const struct kv *kv, bool good,
                    struct arena *arena)
 {
-    draft_parse_changes(c, d, arena);
+    draft_load_changes(c, d, kv, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         draft_add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
     bool withdraws = !good && caller_is_ordinary_author(c, d, kv) &&

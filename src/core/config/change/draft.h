@@ -157,6 +157,10 @@ struct span draft_state_name(enum draft_state s);
 int64_t draft_add_unchecked(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Parses the draft's changes into c->items, in their original order. */
 void draft_parse_changes(struct change_set *c, const struct draft *d, struct arena *arena);
+/* The same, with the values that publishing would write now. A draft stores the whole flag that it
+ * switches, which must not undo what the scheduled drafts before it have changed in that flag. */
+void draft_load_changes(struct change_set *c, const struct draft *d, const struct kv *kv,
+                        struct arena *arena);
 /* True if the key of change i was modified after the draft was proposed. */
 bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct kv *kv,
                                  const struct change *x);

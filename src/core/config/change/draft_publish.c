@@ -88,7 +88,7 @@ static void check_conflicts(struct change_set *c, const struct draft *d, const s
 static void check_publishable(struct change_set *c, struct draft *d, const struct kv *kv,
                               struct arena *arena)
 {
-    draft_parse_changes(c, d, arena);
+    draft_load_changes(c, d, kv, arena);
     draft_load_events(kv, d, arena);
     require_publisher(c, arena);
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)

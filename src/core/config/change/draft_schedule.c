@@ -9,7 +9,9 @@
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/change/draft_int.h"
+#include "core/config/change/flag_hash.h"
 #include "core/flagset/flagset.h"
+#include "core/flagset/switch.h"
 #include "core/rollout/rollout.h"
 
 /* Limits on the total size of the scheduled drafts that a kill switch parses, and that any other
@@ -150,6 +152,49 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
     return now && span_starts(x->key, keys_prefix(KEYS_FLAG)) &&
            flagset_is_flag_switched_off(kv_value(now), d->cache->arena) &&
            !may_follow_switch_off(d, i, x, find_writer(d, kv, now), kv);
+}
+
+/* Returns the flag `now` switched as `next` switches `before`, or `next` if that does more. */
+static struct span repeat_switch(struct span before, struct span next, struct span now,
+                                 struct arena *arena)
+{
+    bool was_off = flagset_is_flag_switched_off(before, arena);
+    if (was_off == flagset_is_flag_switched_off(next, arena))
+        return next;
+    if (was_off && (span_equal(flagset_clear_switch(before, arena), next) ||
+                    flagset_change_is_kill_switch(next, before, arena)))
+        return flagset_clear_switch(now, arena);
+    if (!was_off && (span_equal(flagset_set_switch(before, true, arena), next) ||
+                     flagset_change_is_kill_switch(before, next, arena)))
+        return flagset_set_switch(now, true, arena);
+    return next;
+}
+
+static const struct kv_version *find_inherited_flag(const struct kv *kv, struct span key,
+                                                    struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX], environment, name;
+    if (!flagset_key_split(key, &environment, &name) ||
+        environment_load_ancestry(kv, environment, 0, arena, chain) < 2)
+        return NULL;
+    return flag_find_effective(kv, flagset_key(arena, chain[1], name), arena);
+}
+
+void draft_load_changes(struct change_set *c, const struct draft *d, const struct kv *kv,
+                        struct arena *arena)
+{
+    draft_parse_changes(c, d, arena);
+    for (size_t i = 0; i < c->n && i < d->base->n && d->since_ms; i++) {
+        struct change *x = &c->items[i];
+        bool sets_flag = !x->deletes && span_starts(x->key, keys_prefix(KEYS_FLAG));
+        const struct kv_version *base, *now = sets_flag ? kv_get(kv, x->key, 0) : NULL;
+        if (!now || is_base(d, i, now) || !trace_base(d, i, kv, x->key, &base))
+            continue;
+        if (!base && is_base(d, i, NULL))
+            base = find_inherited_flag(kv, x->key, arena);
+        if (base)
+            x->value = repeat_switch(kv_value(base), x->value, kv_value(now), arena);
+    }
 }
 
 /* ---- the changes that scheduled drafts will make ---- */
