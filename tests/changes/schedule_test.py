@@ -146,6 +146,15 @@ class SaleTest(ProjectTest):
                        self.root.get(path)["state"] == "done", 30, "the last wave")
         self.assertEqual(self.approver.get(end)["state"], "published")
 
+    def test_switching_off_does_not_wait_for_a_rollout(self) -> None:
+        flag = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=10)))
+        start, end = self.draft(1, **flag, value=dict(percentage=50)), self.switch("switch_off", 2)
+        make_due(self.approver, start, rollout=True)
+        self.assertEqual(outcome(self.approver, start)["state"], "rolling")
+        self.assertEqual(self.due(end), "published")
+        self.assertEqual(self.approver.get(start)["state"], "rejected")
+
 
 @confman_only
 class DowntimeTest(unittest.TestCase):

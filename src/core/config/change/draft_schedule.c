@@ -359,7 +359,8 @@ int64_t draft_find_awaited(const struct change_set *c, const struct draft *d, co
     for (size_t i = 0; i < c->n && c->world->rollouts; i++) {
         const struct rollout *r = rollout_find_active_by_changed_key(
             rollout_get_rollouts_still_in_effect(c->world->rollouts), c->items[i].key);
-        if (!r || r->plan.draft == id)
+        /* Switching a flag off ends its rollout, which may be stuck for good. */
+        if (!r || r->plan.draft == id || (!d->rolls_out && switches_off(&c->items[i], arena)))
             continue;
         id = r->plan.draft;
         if (draft_find(kv, id, arena, &rolling) && rolling.at_ms)
