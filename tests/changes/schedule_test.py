@@ -50,6 +50,11 @@ class SaleTest(ProjectTest):
         self.approver.post(end + ":schedule", dict(at=FAR_MS + 2))
         self.assertEqual([self.due(start), self.due(end), self.value()], ["published"] * 2 + [5])
 
+    def test_a_reviewer_sees_all_that_the_approval_covers(self) -> None:
+        start, end = self.draft(1, value=50), self.draft(op="delete")
+        self.approver.post(start + ":cancel", {})
+        self.assertEqual([x["key"] for x in self.approver.get(end)["items"]], [self.key])
+
     def test_canceled_and_moved(self) -> None:
         end, middle, start = (self.draft(at, value=x) for at, x in ((3, 0), (2, 20), (1, 50)))
         self.approver.post(middle + ":cancel", {})

@@ -134,10 +134,10 @@ static void items_write(struct jsonw *w, struct change_set *c, const struct kv *
     size_t offset = (size_t)c->draft->offset;
     if (d->state == DRAFT_PUBLISHED)
         return;
-    for (size_t i = 0; i < c->n; i++) /* if_version was asked for then, not now */
-        c->items[i].has_version = c->items[i].must_exist = false;
-    if (d->restores)
-        (void)draft_mark_restorations(c, d->id, kv, arena);
+    for (struct change *x = c->items; x < c->items + c->n; x++) {
+        x->has_version = x->must_exist = false; /* They were asked for then, not now. */
+        x->undoes_schedule = d->restores; /* Its approvals cover even what has no effect yet. */
+    }
     change_set_sort_by_key(c, arena);
     struct change_set all = { .items = ARENA_ARRAY(arena, struct change, c->n + 1), .n = c->n };
     for (size_t i = 0; i < c->n; i++)
