@@ -31,6 +31,13 @@ class RenameTest(ProjectTest):
         self.assertEqual(published["title"], "Rename %s to %s" % (self.old, self.new))
         self.assertEqual({where: self.own(where) for where in values("")}, values("new"))
 
+    def test_a_draft_leaves_no_newer_value_behind(self) -> None:
+        draft = approved(self.shop, "rename?as=draft", self.body)
+        self.dev.put("config/%s?environment=staging" % self.old, dict(value=7))
+        self.assertIn("rename it again", self.shop.rest["approver"].expect(
+            409, "POST", draft + ":publish").text)
+        self.assertEqual(self.own("dev"), dict(old=1))
+
     def test_the_command_takes_short_names(self) -> None:
         words = ("config", "rename", self.old[5:], self.new[5:], "--project", "shop")
         preview = self.node.cli.must(*words, "--dry-run", user="shop-developer:pw")

@@ -232,6 +232,8 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     jsonw_put_text(&w, "environment", c->environment);
     write_authors(&w, c, old, kv, arena);
     jsonw_put_bool_if_set(&w, "restores", c->ignores_values);
+    if (c->rename)
+        jsonw_put_text(&w, "renames", c->rename->from);
     jsonw_name(&w, "changes");
     config_write_jdoc_as_json(&w, c->list);
     jsonw_put_array(&w, "marks");

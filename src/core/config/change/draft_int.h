@@ -64,6 +64,12 @@ bool draft_was_published_on_schedule(const struct kv_version *state);
 int64_t draft_find_awaited(const struct change_set *c, const struct draft *d, const struct kv *kv,
                            struct arena *arena);
 
+/* ---- rename.c ---- */
+
+/* Adds an error if the draft's changes, which are in `c`, leave a config `from` behind. */
+void draft_check_rename(struct change_set *c, struct span from, const struct kv *kv,
+                        struct arena *arena);
+
 /* ---- draft_record.c, draft_retention.c ---- */
 
 /* Returns the ID in "confman/draft/<id>/state", or 0 for any other key. */

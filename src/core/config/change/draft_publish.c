@@ -75,6 +75,8 @@ static void check_conflicts(struct change_set *c, const struct draft *d, const s
     for (size_t i = 0; i < c->n; i++)
         if (found.why[i])
             change_set_add_error(c, ERR_CONFLICT, c->items[i].pointer, found.why[i]);
+    if (d->renames.len)
+        draft_check_rename(c, d->renames, kv, arena);
     if (!found.first_replaced.len)
         return;
     /* A kill switch can be committed between this check and the draft's transaction. While guards

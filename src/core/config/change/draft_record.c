@@ -44,6 +44,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->earlier_authors = jdoc_member(record, SPAN("earlier_authors"));
     out->key_holders = jdoc_member(record, SPAN("key_holders"));
     out->restores = jdoc_get_bool(record, "restores");
+    out->renames = jdoc_get_text(record, "renames");
     out->cache = ARENA_NEW(arena, struct draft_cache);
     out->cache->arena = arena;
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);

@@ -224,16 +224,39 @@ static bool check_rules(struct renamer *r, enum keys_prefix_id kind)
     return loses;
 }
 
+/* The list is found by skipping through all configs, whose writes must not repeat the plan. */
+static struct environment_names list_environments(struct change_set *c, const struct kv *kv,
+                                                  struct arena *arena)
+{
+    c->window.is_measuring = true;
+    struct environment_names all = environment_list(kv, arena);
+    c->window.is_measuring = false;
+    return all;
+}
+
+void draft_check_rename(struct change_set *c, struct span from, const struct kv *kv,
+                        struct arena *arena)
+{
+    struct environment_names all = list_environments(c, kv, arena);
+    size_t left = 0;
+    for (size_t i = 0; i < all.n; i++)
+        left += kv_get(kv, config_build_store_key(arena, all.items[i], from), 0) != NULL;
+    for (const struct change *x = c->items; x < c->items + c->n && left; x++)
+        left -= x->deletes && span_starts(x->key, keys_prefix(KEYS_CONFIG)) &&
+                kv_get(kv, x->key, 0) != NULL;
+    if (left)
+        draft_add_error(c, ERR_CONFLICT,
+                        "since the draft was proposed, the old name was set in another "
+                        "environment, which would lose that value: rename it again");
+}
+
 enum err change_set_plan_rename(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct renamer r = { c, kv, arena, .from = c->rename->from, .to = c->rename->to };
     bool exists = false;
     if (!draft_has_release_0_5(c))
         return ERR_LEVEL;
-    /* The list is found by skipping through all configs, whose writes must not repeat the plan. */
-    c->window.is_measuring = true;
-    r.environments = environment_list(kv, arena);
-    c->window.is_measuring = false;
+    r.environments = list_environments(c, kv, arena);
     for (size_t i = 0; i < r.environments.n && !c->n_faults; i++)
         exists |= survey_environment(&r, r.environments.items[i]);
     if (!exists && !c->n_faults)
