@@ -255,6 +255,17 @@ class SecretsTest(Case):
         self.assertEqual([self.fields("dev/leaked"), self.fields("dev/busy")],
                          [dict(a="new"), dict(a="old")])
 
+    def test_a_destroyed_version_stays_away_after_its_record_has_dropped_it(self):
+        self.write(self.secret("dev/leaked", a="old"))
+        backup = self.save()
+        self.run_as("owner", 0, "secret", "destroy", "dev/leaked", "--versions", "1")
+        self.run_as("owner", 0, "secret", "configure", "dev/leaked", "max_versions=1")
+        self.write(self.secret("dev/leaked", a="new"))
+        self.assertIn("is destroyed", self.roll_back("--from", backup, "--secrets").stderr)
+        self.root.post("/v3/kv/compaction", dict(revision=self.revision(), physical=True))
+        self.assertIn("destroyed", self.roll_back("--from", backup, "--secrets").stderr)
+        self.assertEqual(self.fields("dev/leaked"), dict(a="new"))
+
     def test_an_expired_secret_stays_expired(self):
         self.run_as("owner", 0, "secret", "configure", "dev/token", "delete_after_s=1")
         then = self.write(self.secret("dev/token", a="1"))

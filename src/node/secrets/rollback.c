@@ -2,6 +2,10 @@
 #include "node/secrets/secret_int.h"
 #include "core/config/restore/secret_change.h"
 
+enum { RECORDS_SEARCHED = 1000 };
+
+#define IS_DESTROYED "the version to restore is destroyed"
+
 static void wipe(struct span s)
 {
     cipher_wipe((void *)(uintptr_t)s.data, s.len);
@@ -62,6 +66,27 @@ static bool has_data(struct node *n, const struct secret_ask *a, const struct se
     return same;
 }
 
+/* A backup's version that the record has dropped may have been destroyed before that. Only the
+ * history of the record can tell. */
+static const char *why_not_from_backup(struct node *n, const struct secret_ask *a,
+                                       const struct secret *s, const struct secret_version *old)
+{
+    const struct kv_version *records[RECORDS_SEARCHED];
+    struct secret past;
+    size_t count = kv_versions(n->machine.kv, secret_store_key(a->name_space, a->path, &n->turn), 0,
+                               records, RECORDS_SEARCHED);
+    for (size_t i = 0; i < count; i++) {
+        if (records[i]->tombstone || secret_read(kv_value(records[i]), &past) != ERR_OK)
+            continue;
+        const struct secret_version *last = secret_find(&past, old->number);
+        if (last && (last->destroyed || last->created_ms == old->created_ms))
+            return last->destroyed ? IS_DESTROYED : NULL;
+    }
+    return s->n && old->number < s->versions[0].number
+               ? "the version to restore may have been destroyed; if not, remove the secret first"
+               : NULL;
+}
+
 const char *secrets_why_not_restored(struct node *n, const struct secret_ask *a, struct secret *s,
                                      const struct secret_version *old)
 {
@@ -69,10 +94,11 @@ const char *secrets_why_not_restored(struct node *n, const struct secret_ask *a,
     if (secrets_is_rotated(n, a))
         return "a rotation manages its password";
     if (old->destroyed || (kept && kept->destroyed))
-        return "the version to restore is destroyed";
-    if (!old->sealed.len && (!kept || kept->created_ms != old->created_ms))
-        return "the version to restore is no longer kept";
-    return NULL;
+        return IS_DESTROYED;
+    if (kept && kept->created_ms == old->created_ms)
+        return NULL;
+    return old->sealed.len ? why_not_from_backup(n, a, s, old)
+                           : "the version to restore is no longer kept";
 }
 
 enum err secrets_read_old_version(struct call *call, struct secret_restore *r)
