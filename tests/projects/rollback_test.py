@@ -266,6 +266,14 @@ class SecretsTest(Case):
         self.assertIn("destroyed", self.roll_back("--from", backup, "--secrets").stderr)
         self.assertEqual(self.fields("dev/leaked"), dict(a="new"))
 
+    def test_a_secret_that_was_created_again_is_not_taken_for_a_new_one(self):
+        self.write(self.secret("dev/db", a="old"))
+        then = self.moment()
+        self.run_as("owner", 0, "secret", "remove", "dev/db")
+        self.write(self.secret("dev/db", a="new"))
+        self.assertIn("no longer kept", self.roll_back(then, "--secrets").stderr)
+        self.assertEqual(self.fields("dev/db"), dict(a="new"))
+
     def test_an_expired_secret_stays_expired(self):
         self.run_as("owner", 0, "secret", "configure", "dev/token", "delete_after_s=1")
         then = self.write(self.secret("dev/token", a="1"))

@@ -156,6 +156,10 @@ const char *secret_find_at_target(const struct change_set *c, const struct kv *k
             return "a compaction has removed the secrets of that revision; give a time instead";
         then = kv_get(kv, kv_key(now), c->revision);
     }
+    /* A secret that was removed and created again had another record at that time. */
+    int64_t written = c->has_time ? kv_revision_at(kv, kv_key(now), SPAN_NONE, c->at_ms) : 0;
+    if (written && written < kv_create_revision(now) && written >= kv_compact_revision(kv))
+        then = kv_get(kv, kv_key(now), written);
     if (then && secret_read(kv_value(then), &s) != ERR_OK)
         return "the record of a secret is damaged; leave out the secrets";
     if (then)
