@@ -62,6 +62,7 @@ class RollbackTest(Case):
         for number in range(1, 4):
             self.secret(0, "put", "a=%d" % number)
         self.secret(0, "delete", "--versions", "1,3")
+        self.assertIn("name the one", self.secret(1, "rollback").stderr)
         self.secret(0, "destroy", "--versions", "2")
         self.assertIn("destroyed", self.secret(1, "rollback").stderr)
         self.secret(0, "rollback", "1")

@@ -167,6 +167,13 @@ enum err secrets_find_rollback_version(struct node *n, const struct secret_ask *
                                     : "choose another from confman secret versions");
         return rotated ? ERR_DATABASE_CONFLICT : ERR_SECRET_NOT_FOUND;
     }
+    if (!a->restores && !secrets_is_readable(n, secret_find(s, 0))) {
+        *why = arena_format(&n->turn,
+                            "the newest version of secret %.*s is deleted, so name the one to "
+                            "restore; see confman secret versions",
+                            SPAN_ARG(a->path));
+        return ERR_SECRET_NOT_FOUND;
+    }
     if (a->restores || !has_gone_back(n, a, s))
         return ERR_OK;
     *why = arena_format(&n->turn,
