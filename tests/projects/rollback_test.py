@@ -337,6 +337,7 @@ class BackupTest(Case):
                 (400, "confman/secret/NAME/dev/db", "bytes", "x"),
                 (400, "confman/config/dev/NAME/pool", "number", "many"),
                 (400, "confman/flag/dev/NAME.cart", "json", "[]"),
+                (400, "confman/flag/dev/NAME.cart", "number", '{"percentage":5}'),
                 (422, "confman/config/dev/NAME/pool", "number", "11"),
                 (409, "confman/config/prod/NAME/pool", "number", "1")):
             forged = dict(key=key.replace("NAME", self.name), type=kind, value=b64(value))

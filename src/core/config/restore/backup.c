@@ -204,6 +204,8 @@ const char *project_backup_check_value(const struct change *x, struct arena *are
     struct span environment, name;
     enum reference_kind kind;
     const char *error;
+    if (!span_starts(x->key, keys_prefix(KEYS_CONFIG)) && x->type != KV_JSON && x->type != KV_BYTES)
+        return "its type is not json";
     if (!link_parse_store_key(x->key, &kind, &environment, &name))
         return config_key_validation_error(span_from(x->key, keys_prefix(KEYS_SCHEMA).len));
     if (kind == LINK_CONFIG)
