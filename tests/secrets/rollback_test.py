@@ -139,6 +139,10 @@ class TransactionTest(Case):
         for i in 0, 249:
             self.assertEqual(self.root.get("secrets/s%d?namespace=many" % i)["data"], dict(a=i))
 
+    def test_a_full_transaction_has_room_for_all_namespaces(self):
+        changes = [self.change(namespace=f"w{i % 10}", path=f"s{i}", data={}) for i in range(120)]
+        self.assertEqual(self.root.post("txn", changes)["changed"], 120)
+
     def test_refusals_write_nothing(self):
         config, good = dict(key=self.key, environment="dev", value=1), self.change(data=dict(a="1"))
         many = [dict(good, namespace="n%d" % i) for i in range(11)]

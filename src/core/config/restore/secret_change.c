@@ -132,6 +132,8 @@ void secret_writes_open_if_listed(struct change_set *c, struct arena *arena)
         if (!read_item(item, &s, &x, &field, arena) && s.data)
             (void)secret_writes_add_namespace(c->secrets, x.key); /* Parsing reports a failure. */
     }
+    /* Each namespace's keys take a compare, and an ordinary transaction has room for one. */
+    c->is_wide = c->secrets && c->list->n + c->secrets->n_namespaces > TXN_CHANGES_MAX + 1;
 }
 
 void secret_change_parse(struct change_set *c, size_t index, bool seals, struct change *x,
