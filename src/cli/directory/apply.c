@@ -3,7 +3,6 @@
  *
  * If the plan cannot be printed, nothing is changed. If printing fails later, the exit status still
  * says what happened to the cluster. */
-#include <signal.h>
 #include "cli/changes.h"
 #include "cli/directory/directory_int.h"
 #include "cli/door.h"
@@ -173,19 +172,14 @@ static void print_result(struct directory_command *r, const char *way, long long
 
 /* ---- the command ---- */
 
-/* A signal could not stop the server, and would only lose the outcome. */
 static int write_changes(struct directory_command *r, const char *way)
 {
-    static const int signals[] = { SIGINT, SIGTERM, SIGHUP };
-    void (*before[sizeof(signals) / sizeof(*signals)])(int);
     const struct jdoc *plan = r->plan;
-    for (size_t i = 0; i < sizeof(signals) / sizeof(*signals); i++)
-        before[i] = signal(signals[i], SIG_IGN);
+    r->is_writing = true;
     int status =
         directory_send_files(r, arena_format(r->arena, "as=%s&if_plan=%.*s", way ? way : "now",
                                              SPAN_ARG(jdoc_get_text(plan, "digest"))));
-    for (size_t i = 0; i < sizeof(signals) / sizeof(*signals); i++)
-        signal(signals[i], before[i]);
+    r->is_writing = false;
     if (status != EXIT_DONE)
         return explain_failed_write(r, status, way);
     warn_of_result(plan, r->plan);

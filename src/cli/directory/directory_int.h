@@ -46,7 +46,8 @@ struct directory_command {
     struct client *client;
     int http_status;
     const struct jdoc *answer, *plan; /* either may be NULL */
-    bool uncertain;                   /* It was a write that may take effect although it failed. */
+    bool is_writing;
+    bool uncertain; /* It was a write that may take effect although it failed. */
 
     struct span messages; /* what was printed on standard error to explain a refusal */
     const char *advice;   /* what the user must do to satisfy the guards, or NULL */

@@ -1,5 +1,6 @@
 /* Sends a directory to the server, and explains a refusal in terms of its files. */
 #include <openssl/evp.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <time.h>
 #include <unistd.h>
@@ -132,6 +133,21 @@ bool directory_error_is(const struct directory_command *r, enum err e)
     return span_is(jdoc_get_text(r->answer, "code"), err_code(e));
 }
 
+/* During a write, a signal could not stop the server, and would only lose the outcome. */
+static int send_once(struct directory_command *r, const char *method, const char *path,
+                     struct span body, struct span *answer)
+{
+    static const int signals[] = { SIGINT, SIGTERM, SIGHUP };
+    void (*before[sizeof(signals) / sizeof(*signals)])(int);
+    size_t n = r->is_writing ? sizeof(signals) / sizeof(*signals) : 0;
+    for (size_t i = 0; i < n; i++)
+        before[i] = signal(signals[i], SIG_IGN);
+    int status = client_http(r->client, method, path, body, answer);
+    for (size_t i = 0; i < n; i++)
+        signal(signals[i], before[i]);
+    return status;
+}
+
 int directory_send(struct directory_command *r, const char *method, const char *path,
                    struct span body)
 {
@@ -142,7 +158,7 @@ int directory_send(struct directory_command *r, const char *method, const char *
     /* A request that a rate limit has refused is repeated, unless it has had some effect. */
     for (int i = 0; r->client; i++) {
         struct span answer = SPAN_NONE;
-        status = client_http(r->client, method, path, body, &answer);
+        status = send_once(r, method, path, body, &answer);
         r->http_status = status == EXIT_UNREACHABLE ? 0 : client_http_status(r->client);
         r->answer = directory_parse_json(arena_copy(r->arena, answer), r->arena);
         if (!directory_error_is(r, ERR_RATE_LIMITED) || i == RATE_RETRIES ||
