@@ -251,15 +251,14 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
 
     def test_large_configs(self):
         self.ask("rest", "PUT", "/v1/config/own", dict(value=1))
-        for i in range(20):
+        for i in range(40):
             self.ask("rest", "PUT", f"/v1/config/big/{i}", dict(value="x" * 450000))
         self.check_consul_folder("configs/default/", "confman/config/default/")
 
     def test_many_configs(self):
         self.ask("rest", "PUT", "/v1/config/own", dict(value=1))
-        for i in range(101):
-            self.ask("rest", "POST", "/v1/txn", dict(
-                changes=[dict(key=f"many/{i}/{k}", value=1) for k in range(100)]))
+        self.ask("rest", "POST", "/v1/import?format=json&prefix=many/",
+                 dict.fromkeys(map(str, range(25000)), 1))
         self.check_consul_folder("configs/default/", "confman/config/default/")
 
     def test_a_config_that_refers_to_a_hidden_one_fails_its_consul_folder(self):

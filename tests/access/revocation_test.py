@@ -2,15 +2,18 @@
 import http.client
 import json
 import os
-import signal
+import re
+import select
 import subprocess
 import tempfile
 import time
 import unittest
+import urllib.request
 
 import pytest
 
 from lib.fleet import QUICK, SECONDS, ask
+from lib.hung_disk import hung_disk
 from lib.machines import Site
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.seal import write_private
@@ -278,15 +281,24 @@ class AccountLimitsTest(unittest.TestCase):
             link.request("GET", "/v1/me", headers=headers)
             link.getresponse().read()
             links.append((link, headers))
-        # The stopped server finds all requests at once, so none ends before the last begins.
-        os.kill(self.node.process.pid, signal.SIGSTOP)
-        try:
-            os.waitid(os.P_PID, self.node.process.pid, os.WSTOPPED)
-            body = json.dumps({f"k{n}": n for n in range(130)})
-            for n, (link, headers) in enumerate(links):
-                link.request("POST", f"/v1/import?format=json&prefix=i{n}/", body, headers)
-        finally:
-            os.kill(self.node.process.pid, signal.SIGCONT)
+        body = json.dumps({f"k{n}": n for n in range(130)})
+
+        def begun():
+            metrics = urllib.request.urlopen(urllib.request.Request(
+                self.node.url + "/metrics", headers=links[-1][1]), timeout=SECONDS).read()
+            return int(re.search(rb"^confman_large_changes_total (\d+)", metrics, re.M)[1])
+
+        def send(n):
+            links[n][0].request("POST", f"/v1/import?format=json&prefix=i{n}/", body, links[n][1])
+
+        before = begun()
+        with hung_disk(self.node):      # No import can end, and so make room.
+            for n in range(12):
+                send(n)
+            sockets = [link.sock for link, _ in links]
+            wait_until(lambda: len(select.select(sockets, [], [], 0)[0]) == 4, SECONDS, "refusals")
+            send(12)
+            wait_until(lambda: begun() == before + 9, SECONDS, "root's import begins")
         statuses = [link.getresponse().status for link, _ in links]
         self.assertEqual((sorted(statuses[:12]), statuses[12]), ([200] * 8 + [429] * 4, 200))
 

@@ -120,8 +120,8 @@ class ExpansionTest(Rest):
             revision = self.ok("PUT", "/v1/config/" + key, body)["revision"]
         self.ok("POST", "/v1/txn", {"changes": [{"key": key, "value": ""} for key in keys]})
         answer = self.call("POST", "/v1/rollback", body={"revision": revision, "keys": keys})
-        self.problem(answer, 413, "request_too_large")
-        self.ok("POST", "/v1/rollback", {"revision": revision, "prefix": self.name()})
+        self.problem(answer, 413, "changes")
+        self.ok("POST", "/v1/rollback?parts=true", {"revision": revision, "prefix": self.name()})
         self.assertEqual(len(self.ok("GET", "/v1/config/" + keys[-1])["value"]), 1450000)
 
 

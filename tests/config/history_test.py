@@ -142,12 +142,11 @@ class TxnTest(History):
 
     def test_as_many_as_it_takes(self):
         many = [self.change("%03d" % i, i) for i in range(121)]
-        self.problem(self.txn(*many), 413, "changes")
-        self.assertEqual(self.done(self.txn(*many[:120]))["changed"], 120)
+        self.assertEqual(self.done(self.txn(*many))["changed"], 121)
         drop = [self.change("%03d" % i, op="delete") for i in range(61)]
-        told = self.problem(self.txn(*drop, change_log="too many"), 413, "changes")
-        self.assertIn("61", told["detail"])
-        self.assertEqual(self.done(self.txn(*drop[:60], change_log="fits"))["changed"], 60)
+        switches = [dict(kind="flag", key="f%d" % i, op="switch_off") for i in range(121)]
+        self.assertIn("120", self.problem(self.txn(*switches), 413, "changes")["detail"])
+        self.assertEqual(self.done(self.txn(*drop, change_log="fits"))["changed"], 61)
 
 
 class RollbackTest(History):

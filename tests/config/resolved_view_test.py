@@ -605,7 +605,8 @@ class UnresolvedReferenceTest(Rest):
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}
         self.store("many-base", "x")
-        self.call("POST", "/v1/import?format=json&prefix=many/", body=json.dumps(values).encode())
+        self.call("POST", "/v1/import?format=json&prefix=many/&parts=true",
+                  body=json.dumps(values).encode())
         found, token = [], ""
         while token is not None:
             page = self.call("GET", "/v1/config?resolve=true&prefix=many/&limit=1000"

@@ -75,7 +75,7 @@ KINDS = dict(
     flag=Selection(rest="FLAG.* SEGMENTS? OFREP_.* ROLLOUT.*", flagd=".*", mcp=".*_flags?"),
     config=Selection(
         rest="CONFIG.* SINK_FEED HISTORY DIFF TXN ROLLBACK IMPORT EXPORT DOCUMENT SPRING DRAFTS? "
-             "PROMOTE DIRECTORY APPLY STATE WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
+             "PROMOTE RENAME DIRECTORY APPLY STATE WATCH SUBSCRIBE DELIVERIES", grpc="Configs/.*",
         mcp=".*config.* who_runs .*_drafts? propose_change"),
     raw=Selection(etcd="/kv/(range.*|put|deleterange|txn) /watch /lock/.* /election/.* "
                        ".*/lease/(revoke|keepalive|timetolive)"),
@@ -125,6 +125,8 @@ def action_of(one: Row) -> Action:
     kind = next((kind for kind, rows in KINDS.items() if one in rows), "")
     if kind == "config" and "format=flags" in one.path:
         kind = "flag"
+    if one.route == "TXN" and "secret" in repr(one.body):
+        kind = "secret"
     if one.route == "DRAFT" and not one.first:      # whether a draft exists
         return Action(one, "review", "read")
     if one.path == "/v1/schemas/app.s":             # a schema of no project

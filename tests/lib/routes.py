@@ -102,8 +102,7 @@ REST = [
              dict(changes=[CHANGE, dict(JOINT, kind="register")]), WRITE,
              ("POST", "/v1/register", JOINT)),
     *of_rest("TXN", "POST", "/v1/txn", dict(changes=[
-        CHANGE, dict(kind="secret", namespace="team", path="{t}", data=dict(a="w{n}"))]), WRITE,
-        SECRET),
+        dict(kind="secret", namespace="team", path="{t}", data=dict(a="w{n}"))]), WRITE, SECRET),
     *of_rest("ROLLBACK", "POST", "/v1/rollback",
              dict(revision="{r}", key="{t}", environment="prod"), WRITE, CONFIG),
     *of_rest("PROMOTE", "POST", "/v1/promote",

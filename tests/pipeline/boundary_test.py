@@ -94,9 +94,11 @@ class LimitsTest(BoundaryCase):
             return [{"key": ("%s%d" % (tag, i)).ljust(256, "k"), "value": ESCAPED}
                     for i in range(n)]
 
-        self.limit(120, lambda n: ("POST", "/v1/txn", {"changes": changes(n, "a")}))
-        self.limit(60, lambda n: ("POST", "/v1/txn", {"changes": changes(n, "b"),
-                                                      "change_log": "\\" * 1000}))
+        for n in 120, 121:      # a small change, and a large one
+            self.accepted("POST", "/v1/txn", {"changes": changes(n, "a%d" % n)})
+            self.accepted("POST", "/v1/txn", {"changes": changes(n - 60, "b%d" % n),
+                                              "change_log": "\\" * 1000})
+        self.refused("POST", "/v1/txn", [{"key": "k%d" % i, "value": 1} for i in range(25001)])
         self.limit(1000, lambda n: ("POST", "/v1/txn", {"changes": changes(1, "c"),
                                                         "change_log": '"' * n}))
         for n in 120, 121:      # a small change, and a large one
@@ -209,7 +211,7 @@ class MalformedRecordsTest(BoundaryCase):
             self.answered("POST", "/v1/drafts/1:publish")
             self.answered("PUT", "/v1/config/x", {"value": 1})
             self.answered("POST", "/v1/rollback?dry_run=true", {"revision": 2, "everything": True})
-        self.answered("POST", "/v1/import?format=json&prefix=many/",
+        self.answered("POST", "/v1/import?format=json&prefix=many/&parts=true",
                       {"k%d" % i: i for i in range(200)})
 
 

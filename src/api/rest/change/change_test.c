@@ -146,7 +146,9 @@ TEST(change_lists_drafts_in_steps_and_responds_from_the_last_state)
     arena_open(&arena, &d.heap);
     for (int key = 'a'; key <= 'f'; key++) { /* The IDs are 2 to 7. */
         (void)snprintf(body, sizeof(body),
-                       "{\"changes\":[{\"key\":\"%c\",\"value\":\"%300000d\"}]}", key, 0);
+                       "{\"changes\":[{\"key\":\"0a\",\"value\":1}," /* Everybody may read it. */
+                       "{\"key\":\"%c\",\"value\":\"%300000d\"}]}",
+                       key, 0);
         EXPECT(ask(&d, "POST", "/v1/drafts", body) == 201);
     }
     for (int step = 0; step < 5; step++)
