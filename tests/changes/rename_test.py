@@ -62,6 +62,19 @@ class RenameTest(ProjectTest):
             self.dev.expect(status, "POST", "rename", dict(self.body, **more))
         self.assertEqual(self.own("dev"), dict(old=1))
 
+    def test_only_an_object_gets_configs_below_it(self) -> None:
+        def rename(status: int, old: str, new: str) -> str:
+            body = {"from": self.prefix + old, "to": self.prefix + new}
+            return self.dev.expect(status, "POST", "rename", body).text
+        self.shop.publish(*(dict(key=self.prefix + key, environment="default", value=value)
+                            for key, value in {"url": "x", "db/host": "h", "pool": {}}.items()))
+        self.assertIn("url is not a JSON object", rename(409, "old", "url/a/port"))
+        self.assertIn("db/host in it", rename(409, "old", "db"))
+        self.assertEqual(self.own("dev"), dict(old=1))
+        for old, new in (("old", "old/port"), ("old/port", "old"), ("old", "pool/size")):
+            rename(200, old, new)
+        self.assertEqual(self.own("dev"), {"pool/size": 1})
+
     def test_a_hidden_reference_is_not_named(self) -> None:
         self.root.put("config/hidden/url?environment=dev", dict(value="${%s}" % self.old))
         why = self.refused(403, "permission_denied", self.dev, "POST", "rename", self.body)

@@ -167,6 +167,87 @@ static void plan_config(struct renamer *r, struct span key)
             (struct change){ .key = key, .value = value, .type = v->type };
 }
 
+/* ---- nesting ---- */
+
+/* An environment and its ancestors, nearest first. */
+struct ancestry {
+    struct span names[ENVIRONMENT_LEVELS_MAX];
+    size_t n;
+};
+
+static const struct kv_version *find_effective(const struct renamer *r, const struct ancestry *a,
+                                               struct span name)
+{
+    const struct kv_version *v = NULL;
+    for (size_t i = 0; i < a->n && !v; i++)
+        v = kv_get(r->kv, config_build_store_key(r->arena, a->names[i], name), 0);
+    return v;
+}
+
+static bool is_object(const struct kv_version *v)
+{
+    struct span json = kv_value(v);
+    size_t i = 0;
+    while (i < json.len && json.data[i] <= ' ')
+        i++;
+    return v->type == KV_JSON && i < json.len && json.data[i] == '{';
+}
+
+static void refuse_nesting(struct renamer *r, const struct ancestry *a, struct span outer,
+                           struct span inner)
+{
+    REFUSE(r, ERR_CONFLICT,
+           "in %.*s, %.*s is not a JSON object, so applications could not nest %.*s in it: choose "
+           "another name",
+           SPAN_ARG(a->names[0]), SPAN_ARG(outer), SPAN_ARG(inner));
+}
+
+static void check_names_above(struct renamer *r, const struct ancestry *a)
+{
+    struct span project = project_name_of(r->to);
+    /* A project's applications read only what is below its name. */
+    size_t first = project_exists(r->kv, project) ? project.len + 1 : 1;
+    for (size_t i = first; i < r->to.len && !r->c->n_faults; i++) {
+        struct span outer = span_of(r->to.data, i);
+        if (r->to.data[i] != '/' || span_equal(outer, r->from))
+            continue;
+        const struct kv_version *v = find_effective(r, a, outer);
+        if (v && !is_object(v) && may_read(r, kv_key(v)))
+            refuse_nesting(r, a, outer, r->to);
+    }
+}
+
+static void check_names_below(struct renamer *r, const struct ancestry *a)
+{
+    struct span folder = ARENA_JOIN(r->arena, r->to, SPAN("/")), environment, inner;
+    for (size_t i = 0; i < a->n && !r->c->n_faults; i++) {
+        /* One of the two may be the old name, which goes away. */
+        struct kv_range range = { .key = config_build_store_key(r->arena, a->names[i], folder),
+                                  .limit = 2 };
+        struct kv_range_result found;
+        range.range_end = kv_prefix_end(range.key, r->arena);
+        enum err e = kv_range(r->kv, &range, r->arena, &found);
+        CHECK(e == ERR_OK);
+        for (size_t k = 0; k < found.n && !r->c->n_faults; k++) {
+            config_split_key(kv_key(found.items[k]), &environment, &inner);
+            if (!span_equal(inner, r->from) && may_read(r, kv_key(found.items[k])))
+                refuse_nesting(r, a, r->to, inner);
+        }
+    }
+}
+
+/* Applications read their configs as one tree, in which only an object can contain others. */
+static void check_nesting(struct renamer *r, struct span environment)
+{
+    struct ancestry a;
+    a.n = environment_load_current_ancestry(r->kv, environment, r->arena, a.names);
+    const struct kv_version *moved = find_effective(r, &a, r->from);
+    if (moved)
+        check_names_above(r, &a);
+    if (moved && !is_object(moved))
+        check_names_below(r, &a);
+}
+
 /* ---- schemas and guards ---- */
 
 static bool rule_covers(enum keys_prefix_id kind, const struct kv_version *rule, struct span key)
@@ -266,6 +347,8 @@ enum err change_set_plan_rename(struct change_set *c, const struct kv *kv, struc
     for (size_t i = 0; i < r.affected.n && !c->n_faults; i++)
         if (!i || !span_equal(r.affected.items[i].key, r.affected.items[i - 1].key))
             plan_config(&r, r.affected.items[i].key);
+    for (size_t i = 0; i < r.environments.n && !c->n_faults; i++)
+        check_nesting(&r, r.environments.items[i]);
     if (c->n_faults)
         return ERR_OK;
     bool loses = check_rules(&r, KEYS_SCHEMA);
