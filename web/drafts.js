@@ -308,7 +308,8 @@ function drawDraft(view, d, changed) {
       label,
       async () => {
         const [result] = await Promise.allSettled([act()]);
-        if (result.value) note(`Draft ${d.id} ${said}.`);
+        const warning = result.value?.warning ? ` ${sentence(result.value.warning)}` : "";
+        if (result.value) note(`Draft ${d.id} ${said}.${warning}`);
         await changed();
         if (result.reason && !result.reason.shown) complain(result.reason);
       },

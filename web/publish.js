@@ -46,7 +46,7 @@ const OUTDATED = "Values have changed since this review opened. Cancel it and re
  * @property {any} [to] {value, type}; none deletes it
  * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
- * @property {{from?: any, to?: any}} [effective] the server's form of that
+ * @property {{from?: any, to?: any, after_draft?: number}} [effective] the server's form of that
  * @property {string} [op] switch_off or switch_on: a transaction sends it in place of `to`
  * @property {boolean} [force] deletes a copy that is off, although the inherited flag is on
  * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
@@ -116,7 +116,8 @@ function plannedParent(name, from, to) {
 export function plannedChange({ kind, key, environment, from, to, inherited, effective, change }) {
   if (effective) inherited = [effective.from, effective.to].find((x) => x?.inherited);
   if (kind === "flagset") environment ??= key;
-  if (change && !from && !to)
+  const earlier = effective?.after_draft;
+  if (change && !from && !to && !earlier)
     return h(
       "p",
       { class: "change" },
@@ -125,7 +126,9 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
     );
   if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);
-  const [before, after] = [from || inherited, to || inherited];
+  const [before, after] = earlier
+    ? [effective.from, effective.to]
+    : [from || inherited, to || inherited];
   const what = !to
     ? parent
       ? `inherits from ${parent} again`
@@ -143,7 +146,8 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
       {},
       h("b", {}, TITLES[kind]?.(key) ?? key),
       hint(
-        `${environment ? ` in ${environment}` : ""}, ${what}`,
+        environment ? ` in ${environment}, ` : ", ",
+        earlier ? `after draft ${earlier}` : what,
         before?.type &&
           after?.type &&
           before.type !== after.type &&

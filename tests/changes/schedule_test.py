@@ -63,6 +63,65 @@ class SaleTest(ProjectTest):
         self.assertEqual(self.approver.post(end + ":cancel", {})["conflicts"], [])
         self.assertEqual((self.due(end), self.value()), ("published", 0))
 
+    def assert_stays(self, draft: str, at: int, other: str, harm: str) -> None:
+        before = self.approver.get(draft)["publish_at"]
+        refusal = self.approver.expect(409, "POST", draft + ":schedule", dict(at=FAR_MS + at))
+        self.assertIn("draft %s would then %s: move that draft first" % (other[7:], harm),
+                      refusal.text)
+        self.assertEqual(self.approver.get(draft)["publish_at"], before)
+
+    def test_a_start_cannot_pass_its_end(self) -> None:
+        self.shop.publish(dict(key=self.key, value=110, environment="prod"))
+        start, end, again, last = (self.draft(at, value=x) for at, x in
+                                   ((1, 70), (3, 110), (5, 60), (7, 110)))
+        self.assert_stays(start, 4, end, "change nothing")
+        self.assert_stays(again, 8, last, "change nothing")
+        for draft, at in ((start, 2), (last, 9), (again, 8)):
+            self.approver.post(draft + ":schedule", dict(at=FAR_MS + at))
+
+    def test_a_move_cannot_make_a_flag_draft_fail(self) -> None:
+        flag: dict[str, Any] = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=10)))
+        wider, off = self.draft(2, **flag, value=dict(percentage=50)), self.switch("switch_off", 3)
+        self.assert_stays(off, 1, wider, "fail")
+        child = self.draft(4, **dict(flag, key=self.flag + "2"), value=dict(percentage=1))
+        parent = self.draft(5, **dict(flag, key=self.flag + "2", environment="default"),
+                            value=dict(percentage=2))
+        self.assert_stays(parent, 1, child, "fail")
+
+    def cli(self, *words: str) -> str:
+        return self.node.cli.must("draft", *words, user="shop-approver:pw")
+
+    def test_the_end_shows_the_value_that_it_will_find(self) -> None:
+        start, end = self.draft(1, value=50, environment="default"), self.draft(
+            value=5, environment="default")
+        self.assertIn("50 (after draft %s) → 5\n" % start[7:], self.cli("show", end[7:]))
+        start, end = self.draft(2, value=70), self.draft(3, op="delete")
+        self.assertIn("70 (after draft %s) → 5 (inherited" % start[7:], self.cli("show", end[7:]))
+        flag: dict[str, Any] = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=100)))
+        self.approver.post("txn", [dict(flag, op="switch_off")])
+        on, off = self.switch("switch_on", 1), self.switch("switch_off")
+        self.assertIn("(after draft %s) → off" % on[7:], self.cli("show", off[7:]))
+
+    def test_the_value_of_a_hidden_draft_is_not_shown(self) -> None:
+        self.root.put("config/%s?environment=dev" % self.key, dict(value=5))
+        changes = [dict(key=x, value=4711, environment="dev") for x in (self.key, "hidden/x")]
+        start = "drafts/%d" % self.root.post("txn?as=draft", changes)["id"]
+        self.approver.expect(403, "GET", start)
+        self.root.post(start + ":schedule", dict(at=FAR_MS))
+        shown = self.cli("show", self.draft(value=5, environment="dev")[7:])
+        self.assertIn("  + 5\n", shown)
+        self.assertNotIn("4711", shown)
+
+    def test_the_list_has_times_and_a_cancel_names_the_end(self) -> None:
+        start, end = self.draft(1, value=50), self.draft(2, op="delete")
+        self.assertRegex(self.cli("list", "--state", "scheduled"),
+                         r"(?m)^%s\tscheduled\t.*\t2096-10-02T07:06:40" % end[7:])
+        self.assertIn("draft %s is still scheduled" % end[7:],
+                      self.approver.post(start + ":cancel", {})["warning"])
+        self.assertNotIn("warning", self.approver.post(end + ":cancel", {}))
+
     def test_another_write_is_a_conflict(self) -> None:
         start, end = self.draft(1, value=50), self.draft(3, value=0)
         self.due(start)

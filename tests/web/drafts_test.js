@@ -28,12 +28,18 @@ module.exports = {
     const end = await propose([{ key: "sale/discount", value: 5 }]);
     const page = await open(`#/drafts?id=${end}`);
     await page.see(`It comes after draft ${start}`);
+    await page.see(`in default, after draft ${start}`);
+    await page.locator(".change").getByText("50").first().waitFor();
     await page.hit("Schedule…");
     await page.getByRole("textbox", { name: "Time" }).fill("2099-01-01T09:00");
     await page.getByLabel("Roll it out in waves").check();
     await page.getByRole("button", { name: "Schedule", exact: true }).click();
     await page.see("It will be rolled out at");
     await close(page);
+    const first = await open(`#/drafts?id=${start}`);
+    await first.hit("Cancel schedule");
+    await first.see(`Draft ${end} is still scheduled`);
+    await close(first);
     for (const id of [start, end]) await api("DELETE", `drafts/${id}`);
   },
 

@@ -54,7 +54,8 @@ static void print_difference(const json_t *item)
     for (size_t i = 0; i < json_array_size(ops); i++)
         if (!is_shown_weight(item, json_array_get(ops, i)))
             print_op(json_array_get(ops, i));
-    if ((!ops && !json_object_get(item, "text")) || jsonr_get_bool(item, "truncated")) {
+    if ((!json_array_size(ops) && !jsonr_get_string(item, "text")[0]) ||
+        jsonr_get_bool(item, "truncated")) {
         print_side(item, "from", '-');
         print_side(item, "to", '+');
     }
@@ -88,6 +89,9 @@ static bool print_effective(const json_t *item)
     struct buf b;
     buf_open(&b, &cli_heap);
     bool whole = cli_describe_value(item, "from", true, &b);
+    long long draft = jsonr_get_integer(json_object_get(item, "effective"), "after_draft");
+    if (draft)
+        buf_format(&b, " (after draft %lld)", draft);
     buf_text(&b, " → ");
     whole = cli_describe_value(item, "to", true, &b) && whole;
     buf_u8(&b, 0);

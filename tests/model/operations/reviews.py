@@ -59,6 +59,17 @@ def check_turn(m, name: str) -> None:
             (m.refuse if is_intact else m.doubt)(True, "an earlier schedule")
 
 
+def move_may_harm(m, name: str) -> bool:
+    """In another order, a draft can find the value that it writes, or fail on a flag."""
+    own = m.drafts[name]
+    others = [x for other, x in m.drafts.items() if other != name and x.state == "scheduled"]
+    for key, value in own.writes.items() if own.state == "scheduled" and others else ():
+        values = [x.writes[key] for x in others if key in x.writes]
+        if is_flag(key[1]) or any([*values, value, m.values.get(key)].count(x) > 1 for x in values):
+            return True
+    return False
+
+
 def publish(m, name: str) -> None:
     """The writes of a scheduled draft are no conflicts for those that are scheduled after it."""
     own, before = m.drafts[name], dict(m.history)
@@ -203,6 +214,7 @@ class Schedule(OnDraft):
         m.doubt(not self.soon and any(is_flag(key) for _, key in draft.writes) and
                 any(other.state == "scheduled" for other in m.drafts.values()),
                 "it may undo an earlier draft's switch")
+        m.doubt(move_may_harm(m, self.of), "it may harm another scheduled draft")
         m.drafts[self.of] = draft._replace(state="scheduled")
         if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:
             m.doubts, m.refusals = m.refusals, []

@@ -24,7 +24,8 @@ static void begin_item(struct jsonw *w, const struct change *x)
 }
 
 static void sides_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
-                        const struct change *x, struct diff_budget *budget, struct arena *arena)
+                        const struct change *x, const struct change_set *earlier,
+                        struct diff_budget *budget, struct arena *arena)
 {
     struct change_side from = { .there = x->there }, to = { x->value, x->type, !x->deletes };
     if (x->before) {
@@ -43,6 +44,11 @@ static void sides_write(struct jsonw *w, const struct change_set *c, const struc
     }
     change_encode_diff_json(w, &from, &to, budget, arena);
     struct effective sides[] = { { from, .key = x->key }, { to, x->key, .after = c } };
+    const struct change *then = earlier ? change_set_find(earlier, x->key) : NULL;
+    if (then && then->version) {
+        sides[0].side = (struct change_side){ then->value, then->type, !then->deletes };
+        sides[0].draft = then->version;
+    }
     change_write_effective(w, c->world, kv, sides, budget, arena);
 }
 
@@ -122,7 +128,7 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
         if (whole && !change_is_of_secret(&c->items[i]))
-            sides_write(w, c, kv, &c->items[i], &budget, arena);
+            sides_write(w, c, kv, &c->items[i], NULL, &budget, arena);
         if (c->draft)
             secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);
@@ -133,7 +139,7 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
 }
 
 size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t first,
-                         const struct kv *kv, struct arena *arena)
+                         const struct change_set *earlier, const struct kv *kv, struct arena *arena)
 {
     struct diff_budget budget = { CHANGE_OPS_TOLD_MAX, DIFF_RESPONSE_STEPS_MAX };
     size_t start = w->out->len, i = first;
@@ -144,7 +150,7 @@ size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t fir
          i++) {
         budget = (struct diff_budget){ CHANGE_OPS_TOLD_MAX, budget.steps };
         begin_item(w, &c->items[i]);
-        sides_write(w, c, kv, &c->items[i], &budget, arena);
+        sides_write(w, c, kv, &c->items[i], earlier, &budget, arena);
         secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);
     }

@@ -32,9 +32,11 @@ void change_plan_answer(const struct rest_call *call, const struct change_set *c
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                   struct arena *arena);
-/* Writes one page of a draft's "items", each with its values. Returns the index after the last. */
+/* Writes one page of a draft's "items", each with its values. Returns the index after the last.
+ * `earlier` is the result of draft_find_earlier_changes, or NULL. */
 size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t first,
-                         const struct kv *kv, struct arena *arena);
+                         const struct change_set *earlier, const struct kv *kv,
+                         struct arena *arena);
 void change_write_counts(struct jsonw *w, const struct change_set *c);
 /* Writes the field "warning" if the request has one, or if a rollout keeps clients from getting
  * the requested values. */
@@ -92,11 +94,12 @@ struct effective {
     struct span key;
     int64_t revision;               /* 0 for the current one */
     const struct change_set *after; /* Its sorted changes count as applied. May be NULL. */
+    int64_t draft;                  /* the scheduled draft that will write `side`, or 0 */
 };
 /* Writes "value" and "type", and for a flag "audience". */
 void change_write_value(struct jsonw *w, struct span key, struct change_side s,
                         struct arena *arena);
-/* Writes the field "effective" if the old or the new value is inherited. */
+/* Writes the field "effective" if a value is inherited, or the old one is yet to be written. */
 void change_write_effective(struct jsonw *w, const struct config_callbacks *world,
                             const struct kv *kv, struct effective sides[2],
                             struct diff_budget *budget, struct arena *arena);

@@ -113,15 +113,21 @@ static void ids_write(struct jsonw *w, const char *name, const int64_t *ids, siz
     jsonw_array_end(w);
 }
 
-/* A draft that is not scheduled yet can follow any scheduled one. */
+/* Returns the time up to which the draft follows scheduled ones, or 0 if it follows none. One that
+ * is not scheduled yet, but undoes another, can follow any. */
+static int64_t follows_until_ms(const struct draft *d)
+{
+    if (d->state == DRAFT_SCHEDULED)
+        return d->at_ms;
+    return d->restores && d->state == DRAFT_OPEN ? INT64_MAX : 0;
+}
+
 static void neighbors_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                             const struct draft *d, struct arena *arena)
 {
-    bool scheduled = d->state == DRAFT_SCHEDULED;
-    if (!scheduled && !(d->restores && d->state == DRAFT_OPEN))
+    if (!follows_until_ms(d))
         return;
-    struct draft_neighbors x =
-        draft_find_neighbors(c, d, scheduled ? d->at_ms : INT64_MAX, kv, arena);
+    struct draft_neighbors x = draft_find_neighbors(c, d, follows_until_ms(d), kv, arena);
     ids_write(w, "follows", x.earlier, x.n_earlier);
     ids_write(w, "followed_by", x.later, x.n_later);
 }
@@ -150,7 +156,10 @@ static void items_write(struct jsonw *w, struct change_set *c, const struct kv *
         change_set_write_impact_json(w, c, kv, arena);
     }
     size_t first = offset < all.n ? change_set_seek(c, all.items[offset].key) : c->n;
-    size_t end = change_write_page(w, c, first, kv, arena);
+    int64_t at_ms = follows_until_ms(d);
+    const struct change_set *earlier =
+        at_ms ? draft_find_earlier_changes(c, d->id, at_ms, kv, arena) : NULL;
+    size_t end = change_write_page(w, c, first, earlier, kv, arena);
     if (end == c->n)
         return;
     jsonw_put_bool(w, "truncated", true);

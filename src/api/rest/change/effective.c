@@ -50,12 +50,13 @@ void change_write_effective(struct jsonw *w, const struct config_callbacks *worl
                             const struct kv *kv, struct effective sides[2],
                             struct diff_budget *budget, struct arena *arena)
 {
-    struct span sources[2];
+    struct span sources[2] = { SPAN_NONE, SPAN_NONE };
     bool inherited[2] = { inherit(world, kv, &sides[0], &sources[0], arena),
                           inherit(world, kv, &sides[1], &sources[1], arena) };
-    if (!inherited[0] && !inherited[1])
+    if (!inherited[0] && !inherited[1] && !sides[0].draft)
         return;
     jsonw_put_object(w, "effective");
+    jsonw_put_number_if_set(w, "after_draft", sides[0].draft);
     for (size_t i = 0; i < 2; i++) {
         if (!sides[i].side.there)
             continue;

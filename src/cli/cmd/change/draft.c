@@ -22,7 +22,8 @@ static const struct column draft_columns[] = {
     { "STATE", "\t%s", .field = "state" },
     { "AUTHOR", "\t%s", .field = "author" },
     { "CHANGES", "\t%s changes", .field = "change_count", .kind = COLUMN_NUMBER },
-    { "TITLE", "\t%s", .field = "title" },
+    { "TITLE", "\t%s", .field = "title", .last = true },
+    { "SCHEDULED", "\t%s", .field = "publish_at", .kind = COLUMN_TIME, .optional = true },
     { 0 },
 };
 

@@ -586,6 +586,14 @@ static void cancel(struct change_set *c, const struct draft *d, const struct kv 
         draft_add_error(c, ERR_DRAFT_STATE, "it is not scheduled");
         return;
     }
+    struct change_set stored = draft_stored_changes(c, d, arena);
+    struct draft_neighbors others = draft_find_neighbors(&stored, d, d->at_ms, kv, arena);
+    if (others.n_later)
+        change_set_warn(c, arena_format(arena,
+                                        "draft %lld%s still scheduled to change the same key "
+                                        "later: cancel that too if it is no longer needed",
+                                        (long long)others.later[0],
+                                        others.n_later > 1 ? " and others are" : " is"));
     draft_require_unchanged(c, d, arena);
     if (draft_has_predecessors(d, kv)) { /* Their writes must not become conflicts. */
         draft_put_state(c, d, DRAFT_OPEN, 0, SPAN_NONE, arena);

@@ -51,6 +51,16 @@ struct draft_neighbors {
 struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
                                             int64_t at_ms, const struct kv *kv,
                                             struct arena *arena);
+/* Returns why moving `d` to at_ms would make another scheduled draft fail or lose its effect, or
+ * NULL. `c` must hold the draft's changes. */
+const char *draft_explain_harm_of_move(const struct change_set *c, const struct draft *d,
+                                       int64_t at_ms, const struct kv *kv, struct arena *arena);
+/* Returns, for each key of `c`, the last change that another draft than `own` is scheduled to make
+ * before at_ms. Its `version` is that draft's ID, or 0 if there is none or the caller may not read
+ * it. The result is sorted, and is NULL if the drafts are too large to read them all. */
+const struct change_set *draft_find_earlier_changes(const struct change_set *c, int64_t own,
+                                                    int64_t at_ms, const struct kv *kv,
+                                                    struct arena *arena);
 /* Sets `undoes_schedule` in the items that have no effect now, but whose key a scheduled draft
  * other than `own` will change. Returns true if there are any. */
 bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv *kv,

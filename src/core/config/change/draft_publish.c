@@ -282,6 +282,9 @@ void draft_schedule(struct change_set *c, struct draft *d, const struct kv *kv, 
             "once all members are upgraded");
     if (!c->n_faults) {
         struct draft_neighbors others = draft_find_neighbors(c, d, c->draft->at_ms, kv, arena);
+        const char *harm = draft_explain_harm_of_move(c, d, c->draft->at_ms, kv, arena);
+        if (harm)
+            others.refusal = harm;
         check_neighbors(c, d, &others, kv);
         if (c->draft->rolls_out)
             check_rollout(c, others.n_earlier > 0, kv, arena);

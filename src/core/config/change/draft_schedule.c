@@ -3,7 +3,7 @@
  * Several scheduled drafts can change one key, as the start and the end of a sale do. They are
  * published in the order of their times. So a draft follows every scheduled draft that is published
  * while it is scheduled itself, and their writes are no conflicts. Nothing links the drafts: each
- * can be canceled or moved, and any other write is still a conflict. */
+ * can be canceled, or moved if that harms no other, and any other write is still a conflict. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/draft_approvals.h"
@@ -439,4 +439,148 @@ struct draft_neighbors draft_find_neighbors(const struct change_set *c, const st
                 (long long)s.switchers[i]);
     s.found.is_first = !w.saw_earlier;
     return s.found;
+}
+
+/* ---- the values that a draft will find ---- */
+
+struct forecast {
+    const struct change_set *caller;
+    int64_t draft; /* the one that was visited last */
+    bool is_readable;
+};
+
+static void note_earlier_value(struct walk *w, const struct draft *d, size_t i,
+                               const struct change *x)
+{
+    struct forecast *f = w->context;
+    const struct change *own = change_set_find(w->changes, x->key);
+    (void)i;
+    if (!own)
+        return;
+    if (f->draft != d->id)
+        f->is_readable = draft_authorize_view(f->caller, d, &w->scratch) == ERR_OK;
+    f->draft = d->id;
+    w->changes->items[own - w->changes->items] =
+        (struct change){ .key = own->key,
+                         .value = arena_copy(w->arena, x->value),
+                         .type = x->type,
+                         .deletes = x->deletes,
+                         .version = f->is_readable ? d->id : 0 };
+}
+
+const struct change_set *draft_find_earlier_changes(const struct change_set *c, int64_t own,
+                                                    int64_t at_ms, const struct kv *kv,
+                                                    struct arena *arena)
+{
+    struct forecast f = { .caller = c };
+    struct walk w = walk_beside(c, own, at_ms, kv, arena);
+    for (size_t i = 0; i < c->n; i++)
+        w.changes->items[i].version = 0;
+    w.visit = note_earlier_value;
+    w.only_earlier = true;
+    w.context = &f;
+    return walk_scheduled_changes(&w) ? w.changes : NULL;
+}
+
+/* ---- moving a scheduled draft ---- */
+
+/* What the scheduled drafts have made of one key so far. */
+struct key_future {
+    struct change last; /* Its key is empty until a draft has changed it. */
+    int64_t switcher;   /* the draft that has left the flag switched off, or 0 */
+    bool has_own;       /* The moved draft has had its turn. */
+};
+
+/* The schedule is played through twice: with the draft at its old time, and at its new one. */
+struct move {
+    int64_t at_ms[2];
+    struct key_future *futures; /* two for each of the draft's changes */
+    const char *refusal;
+};
+
+enum effect { EFFECT_CHANGES, EFFECT_NONE, EFFECT_FAILS };
+
+static bool is_before_own(const struct walk *w, const struct draft *d, int64_t own_ms)
+{
+    return d->at_ms < own_ms || (d->at_ms == own_ms && d->id < w->own);
+}
+
+static void advance(struct walk *w, struct key_future *f, int64_t id, const struct change *x)
+{
+    f->last = *x;
+    f->switcher = switches_off(x, &w->scratch) ? id : 0;
+}
+
+static enum effect predict(const struct walk *w, const struct key_future *f, const struct draft *d,
+                           size_t i, const struct change *x)
+{
+    const struct change *last = &f->last;
+    if (f->switcher && !may_follow_switch_off(d, i, x, f->switcher, w->kv))
+        return EFFECT_FAILS;
+    if (!last->key.len)
+        return change_is_applied(x, w->kv) ? EFFECT_NONE : EFFECT_CHANGES;
+    bool is_same = last->deletes || x->deletes
+                       ? last->deletes == x->deletes
+                       : last->type == x->type && span_equal(last->value, x->value);
+    return is_same ? EFFECT_NONE : EFFECT_CHANGES;
+}
+
+/* True if `x` overrides an inherited flag that the moved draft changes. */
+static bool overrides_own_flag(struct walk *w, const struct draft *d, const struct change *x)
+{
+    struct change_set inherited = { .n = 0 };
+    struct span environment, name;
+    if (!x->deletes && flagset_key_split(x->key, &environment, &name) && !kv_get(w->kv, x->key, 0))
+        add_inherited_flags(w->kv, d, environment, name, &w->scratch, &inherited);
+    for (size_t i = 0; i < inherited.n; i++)
+        if (change_set_find(w->changes, inherited.items[i].key))
+            return true;
+    return false;
+}
+
+static void note_move(struct walk *w, const struct draft *d, size_t i, const struct change *x)
+{
+    struct move *m = w->context;
+    const struct change *own = change_set_find(w->changes, x->key);
+    enum effect effects[2] = { EFFECT_CHANGES, EFFECT_CHANGES };
+    struct change kept = { .type = x->type, .deletes = x->deletes };
+    if (own) {
+        kept.key = own->key;
+        kept.value = arena_copy(w->arena, x->value);
+    }
+    for (size_t t = 0; t < 2; t++) {
+        bool follows = !is_before_own(w, d, m->at_ms[t]);
+        struct key_future *f = own ? &m->futures[2 * (size_t)own->version + t] : NULL;
+        if (f && follows && !f->has_own) {
+            advance(w, f, w->own, own);
+            f->has_own = true;
+        }
+        if (follows && overrides_own_flag(w, d, x))
+            effects[t] = EFFECT_FAILS;
+        else if (f)
+            effects[t] = predict(w, f, d, i, x);
+        if (f && effects[t] != EFFECT_FAILS)
+            advance(w, f, d->id, &kept);
+    }
+    if (effects[1] > effects[0] && !m->refusal)
+        m->refusal = arena_format(
+            w->arena, "the scheduled draft %lld would then %s: move that draft first, or cancel it",
+            (long long)d->id,
+            effects[1] == EFFECT_FAILS ? "fail"
+            : d->changes->n > 1        ? "change nothing in a key that both change"
+                                       : "change nothing");
+}
+
+const char *draft_explain_harm_of_move(const struct change_set *c, const struct draft *d,
+                                       int64_t at_ms, const struct kv *kv, struct arena *arena)
+{
+    if (d->state != DRAFT_SCHEDULED)
+        return NULL;
+    struct move m = { { d->at_ms, at_ms },
+                      .futures = ARENA_ARRAY(arena, struct key_future, 2 * c->n + 1) };
+    struct walk w = walk_beside(c, d->id, at_ms, kv, arena);
+    w.visit = note_move;
+    w.context = &m;
+    (void)walk_scheduled_changes(&w);
+    return m.refusal;
 }
