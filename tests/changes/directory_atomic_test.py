@@ -4,7 +4,6 @@ import json
 import os
 import pathlib
 import random
-import signal
 import subprocess
 import threading
 import time
@@ -13,7 +12,7 @@ import pytest
 import yaml
 
 from lib.directories import FLAG, PARTLY_APPLIED, POLICY, DirectoryTest, Tripwire, numbered
-from lib.node import Node, confman_bin, wait_until
+from lib.node import Node, confman_bin
 
 CHANGED_MEANWHILE = 4
 
@@ -198,28 +197,23 @@ class Killed(AtomicTest):
             self.assertEqual(self.plan("--prune", status=0)["changes"], [], "SEED=%d" % seed)
         print({outcome: outcomes.count(outcome) for outcome in set(outcomes)})
 
-    def test_while_it_waits_for_a_rate_limit(self):
+    def test_a_signal_while_the_server_does_not_answer(self):
         self.write(configs={"a": 1})
-        limited = threading.Event()
+        sent, ended = threading.Event(), threading.Event()
 
-        def use_up_the_rate() -> None:
-            self.node.rest.put("quotas/prefix/confman%2Fconfig%2F", {"rate": 1, "burst": 1})
-            wait_until(lambda: self.node.rest.ask("GET", "config/a?environment=prod").status == 404,
-                       5, "a read has the only token")
-            limited.set()
+        def hold() -> None:
+            sent.set()
+            ended.wait(60)
 
-        with Tripwire(self.node.port, b'"prod/a"', use_up_the_rate) as wire, subprocess.Popen(
+        with Tripwire(self.node.port, b'"prod/a"', hold) as wire, subprocess.Popen(
                 [confman_bin(), "apply", self.dir, "--endpoint", wire.endpoint],
-                stdout=subprocess.DEVNULL) as process:
-            limited.wait(10)
-            deadline = threading.Timer(10, process.kill)
-            deadline.start()
-            self.addCleanup(deadline.cancel)
-            while process.poll() is None:  # A signal that arrives during a request is ignored.
-                process.terminate()
-                time.sleep(0.02)
-        self.node.rest.delete("quotas/prefix/confman%2Fconfig%2F")
-        self.assertEqual((process.returncode, self.configs()), (-signal.SIGTERM, {}))
+                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+            self.assertTrue(sent.wait(60))
+            process.terminate()
+            errors = process.communicate()[1]
+            ended.set()
+        self.assertEqual(process.returncode, PARTLY_APPLIED)
+        self.assertIn("outcome is unknown", errors)
 
     def test_a_few_times(self):
         self.kill(3)

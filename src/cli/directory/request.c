@@ -133,7 +133,17 @@ bool directory_error_is(const struct directory_command *r, enum err e)
     return span_is(jdoc_get_text(r->answer, "code"), err_code(e));
 }
 
-/* During a write, a signal could not stop the server, and would only lose the outcome. */
+/* A signal cannot take back a write that was sent, so the exit status must not suggest that. */
+static void on_signal_during_write(int number)
+{
+    static const char text[] = "confman: interrupted, so the outcome is unknown; confman plan "
+                               "shows the present state, and repeating the command is safe\n";
+    (void)number;
+    ssize_t written = write(STDERR_FILENO, text, sizeof(text) - 1);
+    (void)written;
+    _exit(EXIT_PARTLY_APPLIED);
+}
+
 static int send_once(struct directory_command *r, const char *method, const char *path,
                      struct span body, struct span *answer)
 {
@@ -141,7 +151,8 @@ static int send_once(struct directory_command *r, const char *method, const char
     void (*before[sizeof(signals) / sizeof(*signals)])(int);
     size_t n = r->is_writing ? sizeof(signals) / sizeof(*signals) : 0;
     for (size_t i = 0; i < n; i++)
-        before[i] = signal(signals[i], SIG_IGN);
+        if ((before[i] = signal(signals[i], on_signal_during_write)) == SIG_IGN)
+            signal(signals[i], SIG_IGN); /* as under nohup */
     int status = client_http(r->client, method, path, body, answer);
     for (size_t i = 0; i < n; i++)
         signal(signals[i], before[i]);

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "core/config/change/share.h"
 #include "node/rest/rest_int.h"
 
 enum {
@@ -31,7 +32,7 @@ struct apply {
     struct job job;
     struct alloc heap; /* The thread uses it while is_parsing is set. */
     struct arena arena;
-    struct span text;
+    struct span text, user;
     struct jdoc *body;
     struct jdoc_fault fault;
     enum err parsed;
@@ -59,7 +60,7 @@ static void release(struct apply *x)
     if (x->d.arena.alloc)
         directory_close(&x->d);
     if (x->has_worker)
-        large_return_worker(x->call->node);
+        large_return_worker(x->call->node, &x->user);
     arena_close(&x->arena);
     CHECK(x->heap.used == 0);
 }
@@ -194,7 +195,8 @@ static bool begin(struct apply *x)
         parse(&x->job);
         return true;
     }
-    struct worker *worker = large_borrow_worker(x->call->node);
+    x->user = arena_copy(&x->call->arena, user_name_for_fair_share_limit(x->rest->world));
+    struct worker *worker = large_borrow_worker(x->call->node, &x->user);
     if (!worker) {
         call_refuse_http(x->call, ERR_TOO_MANY_REQUESTS,
                          "too many large directories are in progress on this member: try again "

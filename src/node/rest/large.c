@@ -38,7 +38,8 @@ struct large {
 struct larges {
     VEC(struct large *) items;
     struct worker *worker;
-    size_t turn, borrowers;
+    VEC(const struct span *) borrowers; /* the users of the requests that hold a large body */
+    size_t turn;
 };
 
 void large_close(struct large *x)
@@ -100,18 +101,24 @@ static void on_parsed(struct job *job)
         begin_planning(x);
 }
 
-struct worker *large_borrow_worker(struct node *n)
+struct worker *large_borrow_worker(struct node *n, const struct span *user)
 {
     struct larges *all = n->state.larges;
-    if (all->borrowers == LARGE_MAX)
+    size_t own = 0;
+    for (size_t i = 0; i < all->borrowers.n && user->len; i++)
+        own += span_equal(*all->borrowers.items[i], *user);
+    if (user_has_reached_fair_share(own, all->borrowers.n, LARGE_MAX))
         return NULL;
-    all->borrowers++;
+    VEC_PUSH(&all->borrowers, &n->alloc, user);
     return all->worker;
 }
 
-void large_return_worker(struct node *n)
+void large_return_worker(struct node *n, const struct span *user)
 {
-    n->state.larges->borrowers--;
+    struct larges *all = n->state.larges;
+    for (size_t i = 0; i < all->borrowers.n; i++)
+        if (all->borrowers.items[i] == user)
+            all->borrowers.items[i] = all->borrowers.items[--all->borrowers.n];
 }
 
 /* ---- planning ---- */
@@ -224,6 +231,7 @@ static void close(struct node *n)
     CHECK(!all->items.n);
     thread_close(all->worker);
     VEC_CLOSE(&all->items, &n->alloc);
+    VEC_CLOSE(&all->borrowers, &n->alloc);
     mem_free(&n->alloc, all, sizeof(*all));
 }
 

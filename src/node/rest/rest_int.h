@@ -40,6 +40,7 @@ void large_begin(struct large **x, struct call_request *request);
 /* Returns true if the plan is up to date. Otherwise the work goes on as after large_begin. */
 bool large_catch_up(struct large *x);
 void large_close(struct large *x);
-/* Returns the thread that parses large bodies, or NULL if too many requests hold such a body. */
-struct worker *large_borrow_worker(struct node *n);
-void large_return_worker(struct node *n);
+/* Returns the thread that parses large bodies, or NULL if the user has its share of the requests
+ * that hold such a body. The address `user` identifies the request until it returns the thread. */
+struct worker *large_borrow_worker(struct node *n, const struct span *user);
+void large_return_worker(struct node *n, const struct span *user);
