@@ -146,6 +146,25 @@ static void print_item(const json_t *item)
     }
 }
 
+/* Sums up a list that is cut short, and says how to read all of it. */
+static void print_totals(const json_t *answer)
+{
+    const json_t *counts = json_object_get(answer, "by_environment"), *x;
+    size_t i;
+    json_array_foreach(counts, i, x)
+    {
+        const char *environment = jsonr_get_string(x, "environment");
+        long long added = jsonr_get_integer(x, "added"), deleted = jsonr_get_integer(x, "removed");
+        printf("in %s: %lld added, %lld changed, %lld deleted\n",
+               environment[0] ? terminal_escape_single_line(environment) : "no environment", added,
+               jsonr_get_integer(x, "changed") - added - deleted, deleted);
+    }
+    if (counts && jsonr_get_integer(answer, "id"))
+        printf("all changes: confman draft show %lld\n", jsonr_get_integer(answer, "id"));
+    else if (counts && !jsonr_get_bool(answer, "parts"))
+        puts("to read all changes, propose them with --draft, and run confman draft show ID");
+}
+
 void cli_print_changes(const json_t *answer)
 {
     size_t n = json_array_size(json_object_get(answer, "items"));
@@ -160,5 +179,7 @@ void cli_print_changes(const json_t *answer)
         printf("(and %lld more)\n", all - (long long)n);
     else if (jsonr_get_bool(answer, "truncated"))
         puts("(more changes are not shown)");
+    if (jsonr_get_bool(answer, "truncated"))
+        print_totals(answer);
     cli_print_change_impact_if_nontrivial(stdout, answer);
 }

@@ -1,11 +1,13 @@
 /* Changes of several keys, as answers. */
 #include "api/rest/change/change.h"
+#include <stdlib.h>
 #include "api/rest/flag/public.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/change/transaction.h"
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/config/change/segments.h"
 #include "core/config/restore/secret_change.h"
 #include "core/config/secret_refs.h"
 
@@ -112,6 +114,50 @@ void rest_warn(struct rest_call *call, const char *text, struct arena *arena)
             arena_format(arena, "%s%s%s", earlier ? earlier : "", earlier ? "; " : "", text);
 }
 
+/* Consecutive changes in one environment. */
+struct run {
+    struct span environment;
+    int64_t changed, added, removed;
+};
+
+static int compare_runs(const void *a, const void *b)
+{
+    return span_compare(((const struct run *)a)->environment, ((const struct run *)b)->environment);
+}
+
+/* A list that is cut short may show nothing of the environment that matters most. */
+static void write_counts_by_environment(struct jsonw *w, const struct change_set *c,
+                                        struct arena *arena)
+{
+    struct run *runs = ARENA_ARRAY(arena, struct run, c->n);
+    size_t n = 0;
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        struct span environment = change_subject_of(x->key).environment;
+        if (!n || !span_equal(runs[n - 1].environment, environment))
+            runs[n++] = (struct run){ .environment = environment };
+        runs[n - 1].changed++;
+        runs[n - 1].added += !x->deletes && !x->there;
+        runs[n - 1].removed += change_removes(x);
+    }
+    qsort(runs, n, sizeof(*runs), compare_runs);
+    jsonw_put_array(w, "by_environment");
+    for (size_t i = 0; i < n;) {
+        struct run sum = { .environment = runs[i].environment };
+        for (; i < n && span_equal(runs[i].environment, sum.environment); i++) {
+            sum.changed += runs[i].changed;
+            sum.added += runs[i].added;
+            sum.removed += runs[i].removed;
+        }
+        jsonw_object(w);
+        jsonw_put_text_if_set(w, "environment", sum.environment);
+        jsonw_put_number(w, "changed", sum.changed);
+        jsonw_put_number(w, "added", sum.added);
+        jsonw_put_number(w, "removed", sum.removed);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 static size_t told(const struct change_set *c)
 {
     return c->n < CHANGES_TOLD_MAX ? c->n : CHANGES_TOLD_MAX;
@@ -134,8 +180,10 @@ void change_write(struct jsonw *w, const struct change_set *c, const struct kv *
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    if (!whole || n < c->n)
-        jsonw_put_bool(w, "truncated", true);
+    if (whole && n == c->n)
+        return;
+    jsonw_put_bool(w, "truncated", true);
+    write_counts_by_environment(w, c, arena);
 }
 
 size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t first,
@@ -155,6 +203,8 @@ size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t fir
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
+    if (!first && i < c->n)
+        write_counts_by_environment(w, c, arena);
     return i;
 }
 

@@ -138,8 +138,6 @@ static void print_draft(const json_t *d)
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
     cli_print_changes(d);
-    if (jsonr_get_bool(d, "truncated"))
-        print_template("all changes: confman draft show {id}\n", d);
     if (terminal_stdout_is_tty())
         print_ending(d, given >= (size_t)needed,
                      json_array_size(conflicts) || text_in(approvals, "blocked")[0]);
