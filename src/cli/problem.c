@@ -56,19 +56,32 @@ int cli_map_http_error_to_exit_status(const struct options *o, int http_status, 
     return exit_status_for(o, http_status, e);
 }
 
-/* A guard's advice is for callers of REST. Commands have options for the same purpose. */
-static void reword_advice(const json_t *problem)
+/* Replaces the query parameter NAME=true in the error's text by the option --NAME. */
+static void name_option(json_t *error, const char *name)
 {
-    json_t *errors = json_object_get(problem, "errors"), *error;
-    for (size_t i = 0; (error = json_array_get(errors, i)) != NULL; i++) {
-        const char *text = jsonr_get_string(error, "detail"), *now = strstr(text, "now=true");
-        const char *start = strstr(text, ": use confman rollout start");
-        if (now)
-            json_object_set_new(error, "detail",
-                                json_sprintf("%.*s--now%s", (int)(now - text), text, now + 8));
-        else if (start && json_object_get(problem, "works_as"))
-            json_object_set_new(error, "detail", json_stringn(text, (size_t)(start - text)));
-    }
+    char parameter[16];
+    int n = snprintf(parameter, sizeof(parameter), " %s=true", name);
+    const char *text = jsonr_get_string(error, "detail"), *at = strstr(text, parameter);
+    if (at)
+        json_object_set_new(error, "detail",
+                            json_sprintf("%.*s --%s%s", (int)(at - text), text, name, at + n));
+}
+
+/* The server's advice is for callers of REST. Commands have options for the same purpose. */
+static void reword_advice(const struct options *o, const json_t *problem, json_t *error)
+{
+    static const char *const options[] = { "now", "force", "parts" };
+    bool needs_rollout = span_is(jsonr_get_text(problem, "code"), "guard_rollout");
+    for (size_t i = 0; i < sizeof(options) / sizeof(*options); i++)
+        if (o->verb && verb_find_option(o->verb, options[i]) >= 0)
+            name_option(error, options[i]);
+    if (!needs_rollout || error == problem)
+        return;
+    name_option(error, "now");
+    const char *text = jsonr_get_string(error, "detail");
+    const char *start = strstr(text, ": use confman rollout start");
+    if (start && !strstr(text, " --now") && json_object_get(problem, "works_as"))
+        json_object_set_new(error, "detail", json_stringn(text, (size_t)(start - text)));
 }
 
 static void print_next_step(const struct options *o, const json_t *problem, const char *code,
@@ -131,6 +144,9 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
         return cli_error(failure, "the server answered HTTP %d: %.*s", http_status,
                          SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
+    reword_advice(o, json, json);
+    for (size_t i = 0; i < json_array_size(errors); i++)
+        reword_advice(o, json, json_array_get(errors, i));
     const char *detail = json_string_value(json_object_get(json, "detail"));
     const char *code = json_string_value(json_object_get(json, "code"));
     int status = EXIT_DONE;
@@ -139,8 +155,6 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
         json_decref(json);
         return EXIT_REFUSED;
     }
-    if (code && strcmp(code, "guard_rollout") == 0)
-        reword_advice(json);
     detail = headline(json, code, detail);
     if (detail)
         status = cli_print_server_error(o, failure, code, detail);

@@ -81,6 +81,9 @@ static const struct {
       "your roles; root grants more with `confman role grant`" },
     { "promote", ERR_CONFIG_NOT_FOUND,
       "name a flag with --flag NAME; without names, promote lists what differs" },
+    { "project/rollback", ERR_GUARD_APPROVALS,
+      "a draft takes no secrets: propose the rest with --draft in place of --secrets, and once it "
+      "is published, repeat this command" },
     { "user/grant-role", ERR_ROLE_NOT_FOUND,
       "the user comes first, and then the role; `confman role list` shows the roles" },
     { "draft/publish", ERR_DRAFT_STATE,
@@ -190,13 +193,18 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 /* Strips the leading JSON Pointer from a server's error message, because the user never saw the
  * request body. It handles two cases:
  * - ": TEXT" (the empty pointer) returns TEXT.
- * - "/instance_id: TEXT" returns TEXT, and appends "the argument " to `out` as its subject. */
+ * - The pointer of a field that the user gives as an argument, as in "/time: TEXT", returns TEXT,
+ *   and appends "the argument " to `out` as its subject. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
-    if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
-        return strncmp(text, ": ", 2) == 0 ? text + 2 : text;
-    buf_text(out, "the argument ");
-    return text + strlen(INSTANCE_POINTER);
+    static const char *const arguments[] = { INSTANCE_POINTER, "/undo: ", "/time: " };
+    for (size_t i = 0; i < sizeof(arguments) / sizeof(*arguments); i++) {
+        if (!span_starts(span_text(text), span_text(arguments[i])))
+            continue;
+        buf_text(out, "the argument ");
+        return text + strlen(arguments[i]);
+    }
+    return strncmp(text, ": ", 2) == 0 ? text + 2 : text;
 }
 
 /* Returns the command line option that a server message such as "/type: must be ..." refers to, or

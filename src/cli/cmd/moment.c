@@ -1,6 +1,7 @@
 /* Converts relative times to Unix milliseconds, by this machine's clock. */
 #include "cli/cmd/moment.h"
 #include <stdio.h>
+#include <string.h>
 #include <time.h>
 #include "base/format.h"
 #include "cli/options.h"
@@ -28,13 +29,29 @@ static bool read_time_of_day(const char *text, time_t now, time_t *out)
     return true;
 }
 
-/* Parses a date of the form YYYY-MM-DD, and sets *out to the start of that day in local time. */
+/* Parses a local time as the commands print it: YYYY-MM-DD HH:MM:SS, and perhaps the name of the
+ * zone. The seconds or the whole time of day may be left out. */
 static bool read_date(const char *text, time_t *out)
 {
-    struct tm day = { .tm_isdst = -1 };
-    const char *end = strptime(text, "%Y-%m-%d", &day);
-    int given = day.tm_mday;
-    return end && !*end && (*out = mktime(&day)) > 0 && day.tm_mday == given;
+    static const char *const formats[] = { "%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d" };
+    struct tm given;
+    const char *end = NULL;
+    for (size_t i = 0; !end && i < sizeof(formats) / sizeof(*formats); i++) {
+        given = (struct tm){ 0 };
+        end = strptime(text, formats[i], &given);
+    }
+    /* The zone's name tells apart the two hours that are alike at the end of summer time. */
+    for (int is_summer = -1; end && is_summer <= 1; is_summer++) {
+        struct tm day = given;
+        day.tm_isdst = is_summer;
+        *out = strcmp(end, " UTC") == 0 ? timegm(&day) : mktime(&day);
+        if (*out <= 0 || day.tm_mday != given.tm_mday)
+            continue;
+        if (!*end || strcmp(end, " UTC") == 0 ||
+            (*end == ' ' && day.tm_hour == given.tm_hour && strcmp(end + 1, day.tm_zone) == 0))
+            return true;
+    }
+    return false;
 }
 
 const char *cli_time_argument_to_unix_ms(const char *text, struct arena *arena)

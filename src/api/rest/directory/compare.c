@@ -216,7 +216,7 @@ static bool count_change(struct directory *d, struct managed_object *x)
         return true;
     directory_fail(d, ERR_CHANGES, NULL,
                    CHANGES_LIMIT_MESSAGE ", so nothing was written: apply the edits of some files "
-                                         "first, or use parts=true (--parts), with which readers "
+                                         "first, or use parts=true, with which readers "
                                          "see it half done for a moment");
     return false;
 }
