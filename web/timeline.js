@@ -342,7 +342,11 @@ export async function timeline(view) {
         e.change_log && h("p", {}, `“${e.change_log}”`),
         !e.undo &&
           hasValue(first) &&
-          hint("It has been changed again since. Choose a version to roll back to in the history."),
+          hint(
+            first.kind === "flag"
+              ? "It only switched the flag off, or the flag has been changed again since."
+              : "It has been changed again since. Choose a version to roll back to in the history.",
+          ),
         changes.map((c, i) =>
           h(
             "div",

@@ -1,4 +1,5 @@
 """Any event of the timeline can be undone, and programs that expect a batch keep working."""
+import json
 import shlex
 from typing import Any
 
@@ -74,6 +75,32 @@ class UndoTest(Base):
         done = self.root.post("rollback", dict(undo=revision))
         self.assertEqual(sorted((x["kind"], x["change"]) for x in done["items"]),
                          sorted((x["kind"], "removed") for x in changes))
+
+    def test_a_switch_is_no_conflict_and_has_no_undo(self) -> None:
+        name = self.team.name + ".cart"
+        path = f"flags/{name}?{DEV}"
+        cli = self.node.cli.using(token=self.team.tokens["developer"])
+        revisions = [self.dev.put(path, dict(percentage=n))["revision"] for n in (10, 20, 30)]
+        cli.must("flag", "disable", name, "-e", "dev")
+        self.assertNotIn("undo", self.dev.get("timeline?project=" + self.team.name)["items"][0])
+        self.assertIn("--force reverts that change too, but the flag stays off",
+                      cli.expect(1, "undo", str(revisions[1])).stderr)
+        self.assertIn("stays switched off", cli.expect(0, "undo", str(revisions[2])).stderr)
+        definition = self.dev.get(path)["definition"]
+        self.assertEqual((definition["percentage"], definition["enabled"]), (20, False))
+
+    def test_errors_name_options_and_arguments(self) -> None:
+        revision = self.set("a", 1)
+        self.set("a", 2)
+        cli = self.node.cli.using(token=self.team.tokens["developer"])
+        for word, text in (str(revision), ": --force reverts"), ("soon", "the argument must be"):
+            said = cli.expect(1, "undo", word).stderr
+            self.assertIn(text, said)
+            self.assertNotRegex(said, "=true|/undo")
+        said = cli.expect(1, "import", "-", "--format", "json", "-e", "dev", "--below",
+                          self.prefix, "--replace", "--confirm",
+                          stdin=json.dumps(values("a", 25001))).stderr
+        self.assertIn("or use --parts", said)
 
     def test_as_a_draft(self) -> None:
         self.team.publish(dict(key=self.prefix + "a", value=1, environment="prod"))

@@ -5,6 +5,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/arrival/arrival.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/origin.h"
 #include "core/project/project.h"
 #include "core/rollout/rollout.h"
@@ -274,8 +275,8 @@ bool timeline_query_matches_key(const struct timeline_query *query, struct span 
     return false;
 }
 
-/* Counts the change in its event. Returns false if the event has enough changes to list. */
-static bool join_event(struct timeline *t, struct timeline_change *c, struct span key)
+/* Counts the change in its event. Sets c->event unless the event has enough changes to list. */
+static struct timeline_event *join_event(struct timeline *t, struct timeline_change *c)
 {
     struct timeline_event *e = map_get(&t->events, event_id(c->place));
     if (!e) {
@@ -284,14 +285,11 @@ static bool join_event(struct timeline *t, struct timeline_change *c, struct spa
         map_set(&t->events, event_id(c->place), e);
     }
     e->total++;
-    e->has_undoable |= c->newest && undo_restores_key(key);
     e->excludes_undo |=
         e->written_ms != c->written_ms || (c->row == KEYS_PROJECT && c->action != TIMELINE_CHANGED);
-    if (e->kept == TIMELINE_LISTED_MAX)
-        return false;
-    e->kept++;
-    c->event = e;
-    return true;
+    c->event = e->kept < TIMELINE_LISTED_MAX ? e : NULL;
+    e->kept += c->event != NULL;
+    return e;
 }
 
 static bool is_by(const struct timeline_query *query, const struct timeline_change *c,
@@ -299,6 +297,16 @@ static bool is_by(const struct timeline_query *query, const struct timeline_chan
 {
     return !query->has_by || span_equal(c->by, query->by) ||
            (query->by.len && span_equal(origin_author(c->origin, kv, arena), query->by));
+}
+
+/* No undo switches a flag on. */
+static bool is_undoable(const struct kv *kv, const struct kv_write *w, struct arena *arena)
+{
+    const struct kv_version *v = w->version, *was = NULL;
+    if (!w->newest || !undo_restores_key(kv_key(v)))
+        return false;
+    (void)kv_versions(kv, kv_key(v), v->mod_revision - 1, &was, 1);
+    return !flag_is_only_switched_off(was && !was->tombstone ? was : NULL, v, arena);
 }
 
 static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
@@ -319,7 +327,11 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
     if (!c.version && !v->tombstone)
         c.version = kv_get_cumulative_version_number(v);
     if (!in_time_range(t->query, c.place.at_ms, c.place) || !is_by(t->query, &c, kv, arena) ||
-        !sight->may(sight->context, kv_key(v)) || !join_event(t, &c, kv_key(v)))
+        !sight->may(sight->context, kv_key(v)))
+        return;
+    struct timeline_event *event = join_event(t, &c);
+    event->has_undoable = event->has_undoable || is_undoable(kv, w, arena);
+    if (!c.event)
         return;
     c.why = change_log_get_message_for_key_version(kv, v);
     add_change(t, c);

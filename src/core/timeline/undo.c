@@ -2,6 +2,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "core/config/change/batch.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/change/segments.h"
 #include "core/timeline/timeline.h"
 
@@ -110,8 +111,15 @@ static void undo_write(const struct undoing *x, const struct kv_version *v)
     if (!was && (v->tombstone || !kv_is_creation(v)))
         refuse_key(x, ERR_COMPACTED, key, "no longer has the version from before that change");
     else if (x->c->consent->forced || config_versions_have_same_value(was, is) ||
-             config_versions_have_same_value(v->tombstone ? NULL : v, is))
+             config_versions_have_same_value(v->tombstone ? NULL : v, is) ||
+             (!v->tombstone && flag_is_only_switched_off(v, is, x->arena)))
         change_set_restore_key(x->c, x->kv, key, was, is, x->arena);
+    else if (flag_has_switch_off(is, x->arena))
+        refuse_key(x, ERR_CONFLICT, key,
+                   was ? "was changed since: force=true reverts that change too, but the flag "
+                         "stays off"
+                       : "was changed since: force=true undoes the rest, but this flag stays, "
+                         "because it is off");
     else
         refuse_key(x, ERR_CONFLICT, key, "was changed since: force=true reverts that change too");
 }

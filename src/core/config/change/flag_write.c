@@ -96,6 +96,11 @@ static bool must_wait_for_rollout(const struct change_set *c, struct span key)
                rollout_get_rollouts_still_in_effect(c->world->rollouts), key);
 }
 
+static struct span copy_over_off(struct span now, struct span copy, struct arena *arena)
+{
+    return flagset_keep_off(now, flagset_keep_off_variant(now, copy, arena), true, arena);
+}
+
 static struct span completed(struct change_set *c, struct span now, const struct change *x,
                              enum flag_origin origin, struct arena *arena)
 {
@@ -112,7 +117,7 @@ static struct span completed(struct change_set *c, struct span now, const struct
         if (next.data != x->value.data)
             note_off_variant(c, x->key, now, x->value, next, arena);
     } else if (was_off) {
-        next = flagset_keep_off(now, flagset_keep_off_variant(now, next, arena), true, arena);
+        next = copy_over_off(now, next, arena);
     } else if (now.len && flagset_switch_of(next, arena) != FLAG_IS_ON) {
         change_set_warn(c, arena_format(arena,
                                         "this switches flag %.*s off; confman flag enable switches "
@@ -151,6 +156,31 @@ const char *flag_complete(struct change_set *c, const struct kv *kv, struct chan
         x->value = arena_copy(arena, next);
     arena_close(&scratch);
     return refusal;
+}
+
+bool flag_has_switch_off(const struct kv_version *is, struct arena *arena)
+{
+    struct arena scratch;
+    if (!is || is->tombstone || !span_starts(kv_key(is), keys_prefix(KEYS_FLAG)) ||
+        segment_is_key(kv_key(is)))
+        return false;
+    arena_open(&scratch, arena->alloc);
+    bool is_off = flagset_switch_of(kv_value(is), &scratch) == FLAG_SWITCHED_OFF;
+    arena_close(&scratch);
+    return is_off;
+}
+
+bool flag_is_only_switched_off(const struct kv_version *was, const struct kv_version *is,
+                               struct arena *arena)
+{
+    struct arena scratch;
+    if (!flag_has_switch_off(is, arena))
+        return false;
+    arena_open(&scratch, arena->alloc);
+    bool is_same =
+        !was || span_equal(copy_over_off(kv_value(is), kv_value(was), &scratch), kv_value(is));
+    arena_close(&scratch);
+    return is_same;
 }
 
 /* ---- deletions ---- */

@@ -24,6 +24,11 @@ bool flag_complete_implied(struct change_set *c, const struct kv *kv, struct cha
  * The writes of `txn`, which may be NULL, count as applied. */
 bool flag_hides_one_that_is_on(const struct kv *kv, const struct kv_txn *txn, struct span key,
                                struct arena *arena);
+/* True if `is` is a flag whose switch is off. */
+bool flag_has_switch_off(const struct kv_version *is, struct arena *arena);
+/* True if `is` is such a flag, and restoring its version `was` (NULL for none) changes nothing. */
+bool flag_is_only_switched_off(const struct kv_version *was, const struct kv_version *is,
+                               struct arena *arena);
 void flag_notes_add(struct flag_notes *notes, const struct flag_notes *more);
 /* Returns the notes of c->flags as a warning, or NULL. */
 const char *flag_notes_text(const struct change_set *c, struct arena *arena);
