@@ -61,7 +61,7 @@ project create other
 project list
 project show team
 project history team
-project rollback team 1h
+project rollback team 0s
 project set team --approvals 3
 project member add team ann --as viewer
 project member list team

@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import pty
+import re
 import subprocess
 import time
 from unittest import mock
@@ -176,6 +177,46 @@ class HistoryTest(Case):
                          dict(project=name, revision=then))
         self.assertEqual(self.value("pool"), 2)
 
+    def test_a_point_before_the_project_is_refused(self):
+        before = self.revision()
+        self.begin()
+        empty = self.moment(), self.revision()
+        self.write(self.config("pool", 1))
+        for point in "1h", before:
+            self.assertRegex(self.roll_back(point, status=1).stderr,
+                             rf"did not exist yet .* created at 2\S+Z, at revision {before + 1}")
+        self.assertEqual(self.value("pool"), 1)
+        for point in empty:
+            self.assertIn("would be changed: 1", self.roll_back(point, "--dry-run").stdout)
+
+    def test_a_printed_time_is_accepted_in_its_zone(self):
+        self.write(self.config("pool", 1))
+        second = int(time.time())
+        wait_until(lambda: time.time() > second + 1.01, 5, "the next second begins")
+        self.write(self.config("pool", 2))
+        cli = self.node.cli.using(token=self.team.tokens["owner"])
+        env = dict(CONFMAN_PROJECT=self.name, TZ="XST-9")
+        printed = re.search(r"\d{4}-\S+ \S+", cli.must("timeline", env=env))[0]
+        for words in (("project", "rollback", printed), ("project", "rollback", printed + " XST"),
+                      ("rollback", printed, "pool", "-e", "dev")):
+            self.assertIn("would be changed: 1", cli.must(*words, "--dry-run", env=env))
+        self.assertIn("the argument must be a time",
+                      cli.expect(1, "project", "rollback", printed + " YST", env=env).stderr)
+
+    def test_a_truncated_preview_counts_each_environment(self):
+        then = self.write(self.config("pool", 1, "prod"))
+        self.owner.post(f"import?format=json&environment=dev&prefix={self.name}/",
+                        {f"k{i}": 1 for i in range(1100)})
+        self.write(self.config("pool", 2, "prod"),
+                   dict(kind="flag", key=self.name + ".cart", environment="dev", value=FLAG))
+        for words, advice in ((["--dry-run"], "with --draft"),
+                              (["--dry-run", "--draft"], "with --draft"),
+                              (["--draft"], "all changes: confman draft show")):
+            shown = self.roll_back(then, "--confirm", *words).stdout
+            self.assertIn("in dev: 0 added, 0 changed, 1101 deleted\n"
+                          "in prod: 0 added, 1 changed, 0 deleted\n", shown)
+            self.assertIn(advice, shown)
+
     def test_bad_requests(self):
         for more in (dict(), dict(revision=1, prefix=""), dict(version=1), dict(time=1, kind="x"),
                      dict(revision=1, backup={}), dict(revision=1, secrets="yes")):
@@ -196,7 +237,7 @@ class HistoryTest(Case):
             seen = os.read(ours, 65536).decode()
             os.close(ours)
             os.close(theirs)
-            self.assertRegex(seen, r"(?s)2 → 1.*Continue")
+            self.assertRegex(seen, r"(?s)2 → 1.*0 added, 1 changed, 0 deleted\. Continue")
             self.assertEqual(self.value("pool"), value)
 
     def test_a_large_project_is_one_revision(self):
@@ -281,6 +322,28 @@ class SecretsTest(Case):
         wait_until(lambda: self.owner.ask("GET", path).status == 404, 10, "it expires")
         self.assertIn("has expired", self.roll_back(then, "--secrets").stderr)
         self.owner.expect(404, "GET", path)
+
+    def test_the_way_through_a_review(self):
+        self.begin(review=["prod"])
+        self.write(self.secret("prod/db", password="first"))
+        self.write(self.secret("prod/db", password="old"), self.secret("prod/api", a="old"))
+        url = "${secret:%s/@env/db#password}" % self.name
+        self.team.publish(self.config("url", url, "prod"))
+        then = self.revision()
+        self.team.publish(self.config("url", "none", "prod"))
+        self.write(dict(op="delete", kind="secret", namespace=self.name, path="prod/db"),
+                   self.secret("prod/api", a="new"))
+        told = self.roll_back(then, "--dry-run", "--secrets", status=1).stderr
+        self.assertRegex(told, r"(?s)prod/\S+/url\n.*secret \S+/prod/api.*in place of --secrets")
+        told = self.roll_back(then, "--draft", status=1).stderr
+        self.assertIn("confman secret rollback db 2 -e prod", told)
+        self.run_as("owner", 0, "secret", "rollback", "db", "2", "-e", "prod")
+        self.assertEqual(self.fields("prod/db"), dict(password="old"))
+        draft = json.loads(self.roll_back(then, "--draft", "--json").stdout)
+        for verb in "approve", "publish":
+            self.run_as("approver", 0, "draft", verb, draft["id"])
+        self.roll_back(then, "--secrets")
+        self.assertEqual(self.fields("prod/api"), dict(a="old"))
 
     def test_a_secret_out_of_reach_refuses_everything(self):
         self.begin(review=["prod"])

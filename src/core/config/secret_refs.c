@@ -313,6 +313,28 @@ static bool lacks_folder(const struct written_config *k, const struct secret_use
            !project_has(k->project.environments, k->reader);
 }
 
+/* A caller who may not reveal the secret gets this advice whether or not it has a record. */
+static const char *suggest_rollback(const struct written_config *k, const struct secret_use *u,
+                                    bool reveals)
+{
+    struct arena *scratch = k->c->scratch;
+    struct span folder = project_folder(k, u);
+    const struct kv_version *record =
+        reveals ? kv_get(k->c->kv, secret_store_key(u->name_space, u->path, scratch), 0) : NULL;
+    if (!folder.len || (reveals && !record))
+        return "";
+    /* Without a number, the command would skip a newest version that is only marked as deleted. */
+    struct secret *s = ARENA_NEW(scratch, struct secret);
+    const struct secret_version *v =
+        record && secret_read(kv_value(record), s) == ERR_OK ? secret_find(s, 0) : NULL;
+    return arena_format(scratch, ", or restore it with confman secret rollback %s %s -e %s",
+                        shown(k, span_from(u->path, folder.len + 1)),
+                        v && v->deleted && !v->destroyed
+                            ? arena_format(scratch, "%lld", (long long)v->number)
+                            : "VERSION",
+                        shown(k, folder));
+}
+
 static const char *describe_missing(const struct written_config *k, const struct secret_use *u,
                                     enum err e, bool reveals)
 {
@@ -320,11 +342,12 @@ static const char *describe_missing(const struct written_config *k, const struct
     const char *lacks = arena_format(scratch, "has no field \"%s\"", shown(k, u->field));
     return arena_format(scratch,
                         "cannot be resolved in environment %.*s: the secret %s in namespace "
-                        "%.*s %s; write the secret first",
+                        "%.*s %s; write the secret first%s",
                         SPAN_ARG(k->reader), shown(k, u->path), SPAN_ARG(u->name_space),
                         !reveals && u->field.len ? arena_format(scratch, "is missing or %s", lacks)
                         : e == ERR_REFERENCE_UNKNOWN ? lacks
-                                                     : "is missing");
+                                                     : "is missing",
+                        suggest_rollback(k, u, reveals));
 }
 
 /* Returns true if the write was refused. Outside projects, a refusal would tell any writer which

@@ -7,7 +7,8 @@ from model.step import Step
 
 
 class ProjectRollback(Step):
-    """Restores a project, or one of its environments, as it was some changes ago."""
+    """Restores a project, or one of its environments, as it was some changes ago. 0 stands for
+    the first revision, which is older than the project."""
     project: str
     changes_ago: int
     env: str | None = None
@@ -18,10 +19,13 @@ class ProjectRollback(Step):
     def pick(d, api):
         if d.area not in PROJECTS:
             raise Skip
-        return dict(project=d.area, changes_ago=d.choice((1, 2, 5)), draft=d.draft(),
+        return dict(project=d.area, changes_ago=d.choice((1, 1, 2, 2, 5, 0)), draft=d.draft(),
                     env=d.choice((None, None, "dev", "prod")))
 
     def model(self, m):
+        if not self.changes_ago:
+            m.refuse(True, "the project did not exist yet")
+            return
         if self.changes_ago > len(m.past) - (0 if self.env else m.schemas_since):
             raise Skip      # The model keeps no history of schemas.
         if any(m.parents.get(env) != "default" for env in ("dev", "prod")):
@@ -40,12 +44,15 @@ class ProjectRollback(Step):
                 del writes[key]     # The flag is not deleted, so that it stays off.
         change(m, self.who, differing(m, self.who, writes), self.draft)
 
+    def revision(self, c):
+        return c.world.revisions[-self.changes_ago] if self.changes_ago else 1
+
     def rest(self, c):
-        body = dict(project=self.project, revision=c.world.revisions[-self.changes_ago])
+        body = dict(project=self.project, revision=self.revision(c))
         return c.rest("POST", "rollback", body, environment=self.env, **as_draft(self))
 
     def cli(self, c):
-        return c.cli("project", "rollback", self.project, c.world.revisions[-self.changes_ago],
+        return c.cli("project", "rollback", self.project, self.revision(c),
                      environment=self.env, draft=bool(self.draft))
 
 

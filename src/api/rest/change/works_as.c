@@ -91,18 +91,20 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
         !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
         return a;
     const char *way = c.as || c.secrets ? NULL : find_way(call, &c, e, kv, arena);
-    if (!way)
+    /* No draft takes secrets, but the preview of a rollback still shows what differs. */
+    if (!way && !(dry_run && c.secrets && c.project && e != ERR_PERMISSION_DENIED))
         return a;
     struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));
     struct config_errors *faults = ARENA_NEW(arena, struct config_errors);
-    enum err obstacle = find_obstacle(call, &c, kv, arena, faults);
+    enum err obstacle = way ? find_obstacle(call, &c, kv, arena, faults) : ERR_OK;
     if (obstacle && e == ERR_PERMISSION_DENIED) /* A guard's refusal lists the faults already. */
         faults_answer(e, "permission denied, and a draft would fail too", faults, arena, out);
     struct buf b;
     struct jsonw w = { .out = &b, .comma = true };
     buf_open(&b, arena->alloc);
     buf_put(&b, out->body.data, out->body.len - 1); /* without the closing brace */
-    jsonw_put_string(&w, obstacle ? "obstacle" : "works_as", obstacle ? err_code(obstacle) : way);
+    jsonw_put_string_if_set(&w, obstacle ? "obstacle" : "works_as",
+                            obstacle ? err_code(obstacle) : way);
     if (dry_run) {
         if (!span_contains(out->body, SPAN("\"reaches")))
             change_set_write_impact_json(&w, &c, kv, arena);

@@ -129,6 +129,21 @@ static void open_path(const struct options *o, bool dry_run, struct buf *path, s
     path_query(path, "force", option_flag(o, "force") ? "true" : NULL);
 }
 
+static int ask(const struct options *o, const json_t *preview, struct arena *arena)
+{
+    struct options asking = *o;
+    struct cli_verb verb = *o->verb;
+    long long added = jsonr_get_integer(preview, "added");
+    long long deleted = jsonr_get_integer(preview, "removed");
+    verb.risk =
+        arena_format(arena,
+                     "The project gets these values: %lld added, %lld changed, %lld "
+                     "deleted.",
+                     added, jsonr_get_integer(preview, "changed") - added - deleted, deleted);
+    asking.verb = &verb;
+    return cli_prompt_confirmation(&asking);
+}
+
 /* Shows the changes and asks. *plan then makes the server refuse any other changes. */
 static int confirm(const struct options *o, struct span body, const char **plan,
                    struct arena *arena)
@@ -145,7 +160,7 @@ static int confirm(const struct options *o, struct span body, const char **plan,
         fflush(stdout);
         cli_print_warning(preview);
         *plan = arena_text(arena, jsonr_get_text(preview, "plan"));
-        status = cli_prompt_confirmation(o);
+        status = ask(o, preview, arena);
     }
     json_decref(preview);
     buf_close(&path);

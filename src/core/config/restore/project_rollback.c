@@ -2,6 +2,7 @@
  * for the secrets. */
 #include "core/config/restore/project_rollback.h"
 #include "base/format.h"
+#include "base/time.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 
@@ -127,6 +128,32 @@ static void begin(struct window *w)
                                         "%zu of the backup's values are left out, because the "
                                         "project no longer has their environment",
                                         left_out));
+}
+
+/* A rollback to a point before the project would delete all that it has. Call this once the target
+ * has its revision, which for a time is that of the last write of one of the project's values. */
+static void require_existence(struct window *w)
+{
+    const struct change_set *c = w->c;
+    const struct kv_version *record =
+        kv_get(w->kv, project_record_key(c->project->name, w->arena), 0);
+    if (!record || c->n_faults)
+        return;
+    char time[RFC3339_BYTES];
+    struct span author;
+    int64_t created_ms, created = kv_create_revision(record);
+    bool is_known = kv_get_creation_time_and_author(w->kv, record, &created_ms, &author);
+    created_ms = is_known ? created_ms : kv_updated_ms(record);
+    if (c->revision >= created || (c->has_time && c->at_ms >= created_ms))
+        return;
+    rfc3339_format(created_ms, time);
+    refuse(w, ERR_CONFLICT,
+           arena_format(w->arena,
+                        "project %.*s %s then, so nothing was rolled back: it was created %s %s, "
+                        "at revision %lld; name a later point",
+                        SPAN_ARG(c->project->name),
+                        is_known || !c->has_time ? "did not exist yet" : "had no values of its own",
+                        is_known ? "at" : "before", time, (long long)created));
 }
 
 /* ---- secrets ---- */
@@ -271,6 +298,8 @@ enum err change_set_plan_project_rollback(struct change_set *c, const struct kv 
     bool from_history = !r->n_backup && section <= c->n_scopes;
     if (from_history && !c->n_faults)
         e = change_set_plan_rollback(c, kv, arena);
+    if (from_history && !section)
+        require_existence(&w);
     c->window.n_sections = 1 + c->n_scopes + r->secrets;
     if (e == ERR_COMPACTED) {
         refuse(&w, e,
