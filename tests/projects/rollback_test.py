@@ -240,6 +240,14 @@ class HistoryTest(Case):
             self.assertRegex(seen, r"(?s)2 → 1.*0 added, 1 changed, 0 deleted\. Continue")
             self.assertEqual(self.value("pool"), value)
 
+    def test_each_item_of_a_large_change_can_name_its_environment(self):
+        changes = [self.config(f"k{i}", 1) for i in range(200)]
+        unnamed = dict(key=self.name + "/pool", value=1)
+        self.refused(400, "environment_missing", self.owner, "POST", "txn", [*changes, unnamed])
+        self.owner.post("drafts", dict(title="Many", changes=changes))
+        self.owner.post("txn?as=draft", changes)
+        self.assertEqual(self.owner.post("txn", changes)["added"], 200)
+
     def test_a_large_project_is_one_revision(self):
         def load(value):
             for environment in "dev", "prod":

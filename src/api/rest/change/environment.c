@@ -38,6 +38,8 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
     /* A rollback of everything takes the environments from the history. */
     if (call->consent.restores_all || c->only_lists)
         return NULL;
+    /* The items of a transaction can name their own environments, which check_list has seen. */
+    bool named = call->names_environment || call->route == ROUTE_TXN;
     arena_open(&scratch, arena->alloc);
     for (const struct change *x = c->items; x < c->items + c->n && !error; x++) {
         if (last && last->deletes == x->deletes && same_owner(last->key, x->key))
@@ -45,8 +47,7 @@ const char *rest_check_planned_environments(const struct rest_call *call, const 
         last = x;
         arena_reset(&scratch);
         if (!joins_project(c, x->key, &scratch))
-            error =
-                project_environment_error(call->world, kv, x, call->names_environment, &scratch);
+            error = project_environment_error(call->world, kv, x, named, &scratch);
     }
     error = error ? arena_text(arena, span_text(error)) : NULL;
     arena_close(&scratch);
