@@ -146,6 +146,20 @@ class SaleTest(ProjectTest):
         self.approver.post("txn", [dict(flag, op="switch_off")])
         self.refused(409, "conflict", self.approver, "POST", on + ":publish")
 
+    def test_a_later_edit_keeps_an_earlier_one(self) -> None:
+        flag: dict[str, Any] = dict(kind="flag", key=self.flag, environment="prod")
+        self.shop.publish(dict(flag, value=dict(percentage=10)))
+        wider = self.draft(2, **flag, value=dict(percentage=50))
+        described = self.draft(**flag, value=dict(percentage=10, description="sale"))
+        for at, field in ((3, "percentage"), (1, "description")):
+            refusal = self.approver.expect(409, "POST", described + ":schedule",
+                                           dict(at=FAR_MS + at))
+            self.assertRegex(refusal.text, "draft %s .* change of ..%s" % (wider[7:], field))
+        both = self.draft(3, **flag, value=dict(percentage=50, description="sale"))
+        restored = self.draft(4, **flag, value=dict(percentage=10))
+        last = self.draft(5, **flag, value=dict(percentage=20))
+        self.assertEqual([self.due(x) for x in (wider, both, restored, last)], ["published"] * 4)
+
     def test_a_flag_is_on_for_the_sale(self) -> None:
         self.shop.publish(dict(kind="flag", key=self.flag, environment="prod",
                                value=dict(percentage=100, kill=True)))

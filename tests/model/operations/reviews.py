@@ -214,6 +214,8 @@ class Schedule(OnDraft):
         m.doubt(not self.soon and any(is_flag(key) for _, key in draft.writes) and
                 any(other.state == "scheduled" for other in m.drafts.values()),
                 "it may undo an earlier draft's switch")
+        m.doubt(any(is_flag(key) and (at, key) in other.writes for at, key in draft.writes
+                    for other in neighbors(m, self.of).values()), "a flag's edit may be lost")
         m.doubt(move_may_harm(m, self.of), "it may harm another scheduled draft")
         m.drafts[self.of] = draft._replace(state="scheduled")
         if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:

@@ -9,6 +9,7 @@
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/change/draft_int.h"
+#include "core/config/change/flag_edit.h"
 #include "core/config/change/flag_hash.h"
 #include "core/flagset/flagset.h"
 #include "core/flagset/switch.h"
@@ -154,22 +155,6 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
            !may_follow_switch_off(d, i, x, find_writer(d, kv, now), kv);
 }
 
-/* Returns the flag `now` switched as `next` switches `before`, or `next` if that does more. */
-static struct span repeat_switch(struct span before, struct span next, struct span now,
-                                 struct arena *arena)
-{
-    bool was_off = flagset_is_flag_switched_off(before, arena);
-    if (was_off == flagset_is_flag_switched_off(next, arena))
-        return next;
-    if (was_off && (span_equal(flagset_clear_switch(before, arena), next) ||
-                    flagset_change_is_kill_switch(next, before, arena)))
-        return flagset_clear_switch(now, arena);
-    if (!was_off && (span_equal(flagset_set_switch(before, true, arena), next) ||
-                     flagset_change_is_kill_switch(before, next, arena)))
-        return flagset_set_switch(now, true, arena);
-    return next;
-}
-
 static const struct kv_version *find_inherited_flag(const struct kv *kv, struct span key,
                                                     struct arena *arena)
 {
@@ -180,6 +165,16 @@ static const struct kv_version *find_inherited_flag(const struct kv *kv, struct 
     return flag_find_effective(kv, flagset_key(arena, chain[1], name), arena);
 }
 
+/* Returns the flag from which change i was made, or NULL if there was none or it is not known. */
+static const struct kv_version *find_base_flag(const struct draft *d, size_t i, const struct kv *kv,
+                                               struct span key, struct arena *arena)
+{
+    const struct kv_version *base;
+    if (!trace_base(d, i, kv, key, &base))
+        return NULL;
+    return !base && is_base(d, i, NULL) ? find_inherited_flag(kv, key, arena) : base;
+}
+
 void draft_load_changes(struct change_set *c, const struct draft *d, const struct kv *kv,
                         struct arena *arena)
 {
@@ -187,13 +182,12 @@ void draft_load_changes(struct change_set *c, const struct draft *d, const struc
     for (size_t i = 0; i < c->n && i < d->base->n && d->since_ms; i++) {
         struct change *x = &c->items[i];
         bool sets_flag = !x->deletes && span_starts(x->key, keys_prefix(KEYS_FLAG));
-        const struct kv_version *base, *now = sets_flag ? kv_get(kv, x->key, 0) : NULL;
-        if (!now || is_base(d, i, now) || !trace_base(d, i, kv, x->key, &base))
+        const struct kv_version *now = sets_flag ? kv_get(kv, x->key, 0) : NULL;
+        if (!now || is_base(d, i, now))
             continue;
-        if (!base && is_base(d, i, NULL))
-            base = find_inherited_flag(kv, x->key, arena);
+        const struct kv_version *base = find_base_flag(d, i, kv, x->key, arena);
         if (base)
-            x->value = repeat_switch(kv_value(base), x->value, kv_value(now), arena);
+            x->value = flag_edit_repeat_switch(kv_value(base), x->value, kv_value(now), arena);
     }
 }
 
@@ -375,17 +369,54 @@ int64_t draft_find_awaited(const struct change_set *c, const struct draft *d, co
     return id;
 }
 
+/* The scheduled edits of a flag that come directly before and after the draft's own. */
+struct adjacent_edits {
+    const char *loss; /* a refusal, if one of the edits would be lost */
+    bool has_later;
+};
+
 struct neighbor_search {
+    const struct draft *own;
     struct draft_neighbors found;
     /* For each change, the earlier draft that will leave its flag switched off, or 0. */
     int64_t *switchers;
-    struct change_set inherited; /* the flags of ancestors that the draft will override */
+    struct adjacent_edits *edits; /* one for each change */
+    struct change_set inherited;  /* the flags of ancestors that the draft will override */
 };
 
 static void add_neighbor(int64_t *ids, size_t *n, int64_t id)
 {
     if (*n < DRAFT_NEIGHBORS_MAX && (!*n || ids[*n - 1] != id))
         ids[(*n)++] = id;
+}
+
+/* A draft holds a whole flag, so the later of two edits would drop what only the earlier has. */
+static void note_flag_edit(struct walk *w, const struct draft *d, size_t i, const struct change *x,
+                           const struct change *own)
+{
+    struct neighbor_search *s = w->context;
+    struct adjacent_edits *edits = &s->edits[own->version];
+    struct arena *scratch = &w->scratch;
+    if (x->deletes || own->deletes || edits->has_later ||
+        !span_starts(x->key, keys_prefix(KEYS_FLAG)))
+        return;
+    const struct kv_version *base = find_base_flag(d, i, w->kv, x->key, scratch);
+    if (!base || flag_edit_is_switch(kv_value(base), x->value, scratch))
+        return;
+    bool earlier = is_earlier(w, d->at_ms, d->id);
+    if (earlier && !(base = find_base_flag(s->own, (size_t)own->version, w->kv, x->key, scratch)))
+        return;
+    struct span field = flag_edit_find_lost_field(kv_value(base), (earlier ? x : own)->value,
+                                                  (earlier ? own : x)->value, scratch);
+    edits->has_later = !earlier;
+    if (earlier)
+        edits->loss = NULL;
+    if (field.len)
+        edits->loss = arena_format(
+            w->arena,
+            "draft %lld is scheduled %s to change the same flag, and the later of the two would "
+            "undo the change of \"%.*s\": propose the later one with both changes",
+            (long long)d->id, earlier ? "earlier" : "later", (int)field.len, field.data);
 }
 
 static void note_neighbor(struct walk *w, const struct draft *d, size_t i, const struct change *x)
@@ -401,6 +432,7 @@ static void note_neighbor(struct walk *w, const struct draft *d, size_t i, const
                                         (long long)d->id);
     if (!own)
         return;
+    note_flag_edit(w, d, i, x, own);
     if (earlier) {
         add_neighbor(s->found.earlier, &s->found.n_earlier, d->id);
         int64_t *switcher = &s->switchers[own->version];
@@ -420,7 +452,9 @@ static void note_neighbor(struct walk *w, const struct draft *d, size_t i, const
 struct draft_neighbors draft_find_neighbors(const struct change_set *c, const struct draft *d,
                                             int64_t at_ms, const struct kv *kv, struct arena *arena)
 {
-    struct neighbor_search s = { .switchers = ARENA_ARRAY(arena, int64_t, c->n + 1) };
+    struct neighbor_search s = { .own = d,
+                                 .switchers = ARENA_ARRAY(arena, int64_t, c->n + 1),
+                                 .edits = ARENA_ARRAY(arena, struct adjacent_edits, c->n + 1) };
     struct walk w = walk_beside(c, d->id, at_ms, kv, arena);
     struct span environment, name;
     for (const struct change *x = c->items; x < c->items + c->n; x++)
@@ -431,7 +465,9 @@ struct draft_neighbors draft_find_neighbors(const struct change_set *c, const st
     w.context = &s;
     (void)walk_scheduled_changes(&w);
     for (size_t i = 0; i < c->n; i++)
-        if (s.switchers[i] && !may_follow_switch_off(d, i, &c->items[i], s.switchers[i], kv))
+        if (s.edits[i].loss)
+            s.found.refusal = s.edits[i].loss;
+        else if (s.switchers[i] && !may_follow_switch_off(d, i, &c->items[i], s.switchers[i], kv))
             s.found.refusal = arena_format(
                 arena,
                 "draft %lld is scheduled earlier to switch a flag off, and this one would switch "
