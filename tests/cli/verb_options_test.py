@@ -86,7 +86,7 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
-LIKE_SPRING = {"replace", "partial", "change-log", "confirm", "force", "now"}
+LIKE_SPRING = {"replace", "partial", "parts", "change-log", "confirm", "force", "now"}
 
 
 @confman_only

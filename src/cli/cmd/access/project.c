@@ -402,7 +402,7 @@ static const struct cli_verb project_verbs[] = {
       .options = { &opt_one_environment, &opt_secrets, &opt_from, &opt_backup_key,
                    &opt_backup_shares, &opt_config_file, &opt_backup_unencrypted, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout,
-                   &opt_wait },
+                   &opt_wait, &opt_parts },
       .risk = "The project gets these values.", .confirms = true },
     { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
       .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",

@@ -154,6 +154,7 @@ static int confirm(const struct options *o, struct span body, const char **plan,
     patient.patient = true;
     open_path(o, true, &path, arena);
     path_query(&path, "as", cli_change_way(o) ? "draft" : NULL);
+    path_query(&path, "parts", option_flag(o, "parts") ? "true" : NULL);
     int status = door_read(&patient, "POST", &path, body, &preview);
     if (status == EXIT_DONE && jsonr_get_integer(preview, "changed")) {
         cli_print_changes(preview);
