@@ -197,3 +197,7 @@ struct span credentials_key_project(const struct options *o);
 void credentials_write_basic(struct span user, struct span password, struct buf *out);
 /* True if the token is an Authorization value for HTTP Basic authentication. */
 bool credentials_are_basic(struct span token);
+
+/* Returns a server's message with the verb's options in place of query parameters, as in --force
+ * for force=true. */
+const char *cli_name_options(const struct options *o, const char *text, struct arena *arena);

@@ -1,6 +1,7 @@
 /* Prints the error response of a REST request: a problem document (RFC 9457), Vault's
  * {"errors": [...]}, or any other body as it is. */
 #include <string.h>
+#include "base/format.h"
 #include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/door.h"
@@ -56,32 +57,40 @@ int cli_map_http_error_to_exit_status(const struct options *o, int http_status, 
     return exit_status_for(o, http_status, e);
 }
 
-/* Replaces the query parameter NAME=true in the error's text by the option --NAME. */
-static void name_option(json_t *error, const char *name)
+/* Replaces the query parameter NAME=true in the text by the option --NAME. */
+static const char *name_option(const char *text, const char *name, struct arena *arena)
 {
-    char parameter[16];
-    int n = snprintf(parameter, sizeof(parameter), " %s=true", name);
-    const char *text = jsonr_get_string(error, "detail"), *at = strstr(text, parameter);
-    if (at)
-        json_object_set_new(error, "detail",
-                            json_sprintf("%.*s --%s%s", (int)(at - text), text, name, at + n));
+    const char *parameter = arena_format(arena, " %s=true", name), *at = strstr(text, parameter);
+    return at ? arena_format(arena, "%.*s --%s%s", (int)(at - text), text, name,
+                             at + strlen(parameter))
+              : text;
+}
+
+const char *cli_name_options(const struct options *o, const char *text, struct arena *arena)
+{
+    static const char *const options[] = { "now", "force", "parts" };
+    for (size_t i = 0; i < sizeof(options) / sizeof(*options); i++)
+        if (o->verb && verb_find_option(o->verb, options[i]) >= 0)
+            text = name_option(text, options[i], arena);
+    return text;
 }
 
 /* The server's advice is for callers of REST. Commands have options for the same purpose. */
 static void reword_advice(const struct options *o, const json_t *problem, json_t *error)
 {
-    static const char *const options[] = { "now", "force", "parts" };
-    bool needs_rollout = span_is(jsonr_get_text(problem, "code"), "guard_rollout");
-    for (size_t i = 0; i < sizeof(options) / sizeof(*options); i++)
-        if (o->verb && verb_find_option(o->verb, options[i]) >= 0)
-            name_option(error, options[i]);
-    if (!needs_rollout || error == problem)
+    struct arena arena;
+    if (!json_is_string(json_object_get(error, "detail")))
         return;
-    name_option(error, "now");
-    const char *text = jsonr_get_string(error, "detail");
-    const char *start = strstr(text, ": use confman rollout start");
-    if (start && !strstr(text, " --now") && json_object_get(problem, "works_as"))
-        json_object_set_new(error, "detail", json_stringn(text, (size_t)(start - text)));
+    arena_open(&arena, &cli_heap);
+    const char *text = cli_name_options(o, jsonr_get_string(error, "detail"), &arena), *end = NULL;
+    if (error != problem && span_is(jsonr_get_text(problem, "code"), "guard_rollout")) {
+        text = name_option(text, "now", &arena);
+        if (!strstr(text, " --now") && json_object_get(problem, "works_as"))
+            end = strstr(text, ": use confman rollout start");
+    }
+    json_object_set_new(error, "detail",
+                        json_stringn(text, end ? (size_t)(end - text) : strlen(text)));
+    arena_close(&arena);
 }
 
 static void print_next_step(const struct options *o, const json_t *problem, const char *code,

@@ -233,9 +233,10 @@ int directory_explain(struct directory_command *r, int status)
     const struct jdoc *faults = directory_plan_list(r->answer, "faults");
     if (status != EXIT_REFUSED || r->http_status < 300)
         return status;
-    for (uint32_t i = 0; i < faults->n; i++)
-        report(r, &faults->items[i],
-               arena_text(r->arena, jdoc_get_text(&faults->items[i], "detail")));
+    for (uint32_t i = 0; i < faults->n; i++) {
+        const char *detail = arena_text(r->arena, jdoc_get_text(&faults->items[i], "detail"));
+        report(r, &faults->items[i], cli_name_options(&r->options, detail, r->arena));
+    }
     if (faults->n && jdoc_get_bool(r->answer, "more"))
         cli_error(status, "more errors are not shown");
     if (faults->n)
