@@ -396,7 +396,8 @@ static const struct cli_verb project_verbs[] = {
     { "delete NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/projects/$1", .says = "OK",
       .text = "delete a project with its roles and its review rule; its data stays",
       .would = "delete project $1 with its roles and its review rule, and keep its data" },
-    { "rollback [PROJECT] [TIME]", VERB_WRITES, cli_run_project_rollback, .names = { NAMES_FULL },
+    { "rollback [PROJECT] [TIME]", VERB_WRITES, cli_run_project_rollback,
+      .names = { .kind = NAMES_FULL },
       .text = "restore the configs, flags, segments and schemas of a time or a revision, as one "
               "change; 1h means one hour ago. A flag that is off stays off",
       .options = { &opt_one_environment, &opt_secrets, &opt_from, &opt_backup_key,
