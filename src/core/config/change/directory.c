@@ -409,7 +409,8 @@ static size_t plan_stamp(const struct recorder *r, bool has_record, struct arena
     for (size_t i = 0; i < q->changes.n; i++)
         add_entry(&b, (struct entry){ q->changes.items[i].key, checksum_of(&q->changes.items[i]),
                                       q->checked_ms });
-    *out = (struct kv_op){ .type = KV_OP_PUT, .put = { key, arena_take(arena, &b) } };
+    *out =
+        (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = arena_take(arena, &b) } };
     return !old || old->mod_revision < q->newest_revision ||
            !kv_value(old).len != !out->put.value.len;
 }
