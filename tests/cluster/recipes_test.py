@@ -294,6 +294,10 @@ class Recipes(unittest.TestCase):
             "(?=confman apply config --draft)": "sed -i s/first/next/ $(grep -rl first config)\n"},
             CONFMAN_TOKEN=key)
         self.assertEqual(bash(self.one, "confman config get depot/a -e prod"), "next\n")
+        bash(self.one, "confman project create store --environments prod\n"
+             "confman config set store/a saved -e prod; confman snapshot save backup.snap\n"
+             "confman config set store/a mistaken -e prod")
+        self.assertIn("saved", self.follow("operate/backup", "project rollback", {"shop": "store"}))
 
     def servers(self) -> None:
         for page, word in (("operate/operations", "--listen"), ("operate/clusters", "--heartbeat"),

@@ -6,7 +6,7 @@
 
 enum { PORT = 2379, READ_BYTES = 16 << 10, SHORT_MAX = 125, TEXT = 0x81, MASKED = 0x80 };
 
-struct span text_at(const struct jdoc *o, const char *name)
+struct span span_at(const struct jdoc *o, const char *name)
 {
     const struct jdoc *v = o ? jdoc_member(o, span_text(name)) : NULL;
     return jdoc_is(v, JDOC_STRING) || jdoc_is(v, JDOC_NUMBER) ? v->text : SPAN_NONE;
@@ -15,7 +15,7 @@ struct span text_at(const struct jdoc *o, const char *name)
 int64_t number_at(const struct jdoc *o, const char *name)
 {
     int64_t out;
-    return number_read(text_at(o, name), &out) ? out : 0;
+    return number_read(span_at(o, name), &out) ? out : 0;
 }
 
 static const struct jdoc *parse(struct span text)

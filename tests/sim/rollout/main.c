@@ -18,7 +18,6 @@ struct world_setup setup = { .checkpoint_bytes = 16 << 10,
                              .long_keys = 5000,
                              .long_step = 500,
                              .gates = true };
-struct arena memory;
 struct host *outside;
 
 static const char *query_answer, *hook_answer; /* once a wave has begun; NULL: no answer */
@@ -328,7 +327,7 @@ static void crash_under_each_leader(void)
 static const char *register_canary(struct program *p)
 {
     ask("POST /v1/register", p->who, "{\"service\":\"shop\",\"port\":80,\"ttl_s\":3600}");
-    const char *id = arena_text(&memory, text_at(request.answer, "instance_id"));
+    const char *id = arena_text(&memory, span_at(request.answer, "instance_id"));
     world_run(world_us + 3 * SECOND);
     return id;
 }
@@ -445,7 +444,7 @@ static void check_outcome(const struct story *s)
     for (const struct program *p = programs; p < programs + PROGRAMS; p++) {
         UNTIL(p->dead || p->has[0] == done);
         ask("GET /v1/config/a?consistency=linearizable", p->who, "");
-        if (span_is(text_at(request.answer, "value"), "new") != done)
+        if (span_is(span_at(request.answer, "value"), "new") != done)
             violated("g: %s reads another value than it was told", p->who);
     }
 }

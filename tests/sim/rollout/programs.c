@@ -46,8 +46,8 @@ static void take_changes(struct program *p, const struct jdoc *m)
     const struct jdoc *changes = jdoc_member(m, SPAN("changes"));
     bool had = p->has[0];
     for (uint32_t i = 0; i < changes->n; i++)
-        p->has[text_at(&changes->items[i], "key").data[0] - 'a'] =
-            span_is(text_at(&changes->items[i], "value"), "new");
+        p->has[span_at(&changes->items[i], "key").data[0] - 'a'] =
+            span_is(span_at(&changes->items[i], "value"), "new");
     observe_told(p, number_at(m, "revision"));
     p->seen = number_at(m, "revision");
     if (!had && p->has[0] && reaction == RESTARTS)
@@ -61,7 +61,7 @@ static void take_changes(struct program *p, const struct jdoc *m)
 static void on_message(struct cable *l, const struct jdoc *m)
 {
     struct program *p = (struct program *)l;
-    struct span type = text_at(m, "type");
+    struct span type = span_at(m, "type");
     p->heard_us = world_us;
     if (span_is(type, "welcome"))
         cable_say(l, arena_format(&memory,
@@ -84,7 +84,7 @@ static void poll_config(void *context, uint64_t member)
         return;
     bool waits = p->line.open;
     if (p->line.status) {
-        p->has[0] = span_is(text_at(p->line.answer, "value"), "new");
+        p->has[0] = span_is(span_at(p->line.answer, "value"), "new");
         p->line.status = 0;
         world_call(world_us + 2 * BAKE_S * SECOND, poll_config, p, member);
         return;

@@ -6,7 +6,7 @@
 
 enum { MEMBERS = 3, PROGRAMS = 12, KEYS = 3, BAKE_S = 4 };
 
-extern struct arena memory; /* of one run */
+extern struct arena memory; /* defined in tests/sim/world/http.c */
 extern struct host *outside;
 
 /* ---- cable.c: a connection to a member, with one request or a WebSocket ---- */
@@ -25,7 +25,7 @@ void cable_open(struct cable *l, const struct host *to, const char *request, con
 void cable_say(struct cable *l, const char *text);
 void cable_close(struct cable *l);
 int cable_wait(struct cable *l); /* runs the world until the answer; its status, or 0 */
-struct span text_at(const struct jdoc *o, const char *name);
+struct span span_at(const struct jdoc *o, const char *name);
 int64_t number_at(const struct jdoc *o, const char *name);
 
 /* ---- programs.c ---- */

@@ -97,7 +97,8 @@ void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *
 void config_txn_add_fence(struct kv_txn *txn, struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + 1);
-    memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
+    if (txn->n_success)
+        memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
     ops[txn->n_success++] =
         (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keys_prefix(KEYS_FENCE) } };
     txn->success = ops;
