@@ -89,6 +89,14 @@ static bool is_of_one_event(const struct undoing *x, const struct kv_version *v)
     return found->revision == v->mod_revision && found->at_ms == kv_updated_ms(v);
 }
 
+/* True if the key's version `is` still has what `v` wrote, apart from a flag's switch. */
+static bool is_unchanged_since(const struct kv_version *v, const struct kv_version *is,
+                               struct arena *arena)
+{
+    return config_versions_have_same_value(v->tombstone ? NULL : v, is) ||
+           (!v->tombstone && flag_is_only_switched_off(v, is, arena));
+}
+
 static void undo_write(const struct undoing *x, const struct kv_version *v)
 {
     struct span key = kv_key(v);
@@ -111,8 +119,7 @@ static void undo_write(const struct undoing *x, const struct kv_version *v)
     if (!was && (v->tombstone || !kv_is_creation(v)))
         refuse_key(x, ERR_COMPACTED, key, "no longer has the version from before that change");
     else if (x->c->consent->forced || config_versions_have_same_value(was, is) ||
-             config_versions_have_same_value(v->tombstone ? NULL : v, is) ||
-             (!v->tombstone && flag_is_only_switched_off(v, is, x->arena)))
+             is_unchanged_since(v, is, x->arena))
         change_set_restore_key(x->c, x->kv, key, was, is, x->arena);
     else if (flag_has_switch_off(is, x->arena))
         refuse_key(x, ERR_CONFLICT, key,

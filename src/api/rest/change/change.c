@@ -7,6 +7,7 @@
 #include "api/rest/secret/secret.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/sort.h"
 #include "core/config/change/segments.h"
 #include "core/config/restore/secret_change.h"
 #include "core/config/secret_refs.h"
@@ -139,14 +140,19 @@ static void write_counts_by_environment(struct jsonw *w, const struct change_set
         runs[n - 1].added += !x->deletes && !x->there;
         runs[n - 1].removed += change_removes(x);
     }
-    qsort(runs, n, sizeof(*runs), compare_runs);
+    struct sort_entry *sorted = ARENA_ARRAY(arena, struct sort_entry, 2 * n);
+    for (size_t i = 0; i < n; i++)
+        sorted[i].item = &runs[i];
+    sort_by_rank(sorted, n, compare_runs, sorted + n);
     jsonw_put_array(w, "by_environment");
     for (size_t i = 0; i < n;) {
-        struct run sum = { .environment = runs[i].environment };
-        for (; i < n && span_equal(runs[i].environment, sum.environment); i++) {
-            sum.changed += runs[i].changed;
-            sum.added += runs[i].added;
-            sum.removed += runs[i].removed;
+        const struct run *first = sorted[i].item;
+        struct run sum = { .environment = first->environment };
+        for (; i < n && compare_runs(sorted[i].item, first) == 0; i++) {
+            const struct run *run = sorted[i].item;
+            sum.changed += run->changed;
+            sum.added += run->added;
+            sum.removed += run->removed;
         }
         jsonw_object(w);
         jsonw_put_text_if_set(w, "environment", sum.environment);

@@ -81,6 +81,12 @@ static const char *find_way(const struct rest_call *call, const struct change_se
     return e == ERR_PERMISSION_DENIED && writable ? NULL : "draft";
 }
 
+/* No draft takes secrets, but the preview of a rollback still shows what differs. */
+static bool is_rollback_with_secrets(const struct change_set *c)
+{
+    return c->secrets && c->project;
+}
+
 const struct http_answer *rest_add_works_as(const struct rest_call *call, const struct kv *kv,
                                             const struct http_answer *a, bool dry_run,
                                             struct arena *arena)
@@ -91,8 +97,7 @@ const struct http_answer *rest_add_works_as(const struct rest_call *call, const 
         !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
         return a;
     const char *way = c.as || c.secrets ? NULL : find_way(call, &c, e, kv, arena);
-    /* No draft takes secrets, but the preview of a rollback still shows what differs. */
-    if (!way && !(dry_run && c.secrets && c.project && e != ERR_PERMISSION_DENIED))
+    if (!way && !(dry_run && is_rollback_with_secrets(&c) && e != ERR_PERMISSION_DENIED))
         return a;
     struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));
     struct config_errors *faults = ARENA_NEW(arena, struct config_errors);

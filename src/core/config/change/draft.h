@@ -1,7 +1,7 @@
 /* draft: a set of changes that is proposed, discussed, approved and then published as one
  * revision, immediately or at a scheduled time. The key "confman/draft/<id>" holds the changes and
- * the revisions that their keys had when proposed. The draft's author is the last writer of that key,
- * and its edit number is the key's version.
+ * the revisions that their keys had when proposed. The draft's author is the last writer of that
+ * key, and its edit number is the key's version.
  *
  * Under it are "/state" (published, rejected, scheduled or failed; absent while open) and one key
  * per comment or review. Authorship comes from the writer of each key, so no API can be used to
