@@ -228,9 +228,9 @@ class LaggingRegion(unittest.TestCase):
         self.assertNotRegex(us.cli("config", "set", "k", "v", "-e", "prod2", "--dry-run"),
                             "no environment|does not exist")
         self.assertIn("deleted in the home region", us.cli("flag", "disable", "gone", status=1))
+        eu.cli("export", "--dir", flags.parent / "exported")
+        self.assertIn("No changes", us.cli("plan", flags.parent / "exported"))
         with ThreadPoolExecutor(8) as pool:
-            eu.cli("export", "--dir", flags.parent / "exported")
-            plan = pool.submit(us.cli, "plan", flags.parent / "exported")
             preview = pool.submit(us.do, "POST", "txn?dry_run=true",
                                   dict(changes=[dict(key="k", value=1)]))
             for output in pool.map(lambda line: us.cli(*line.split()), (
@@ -238,7 +238,6 @@ class LaggingRegion(unittest.TestCase):
                     "service-account set ci --disabled", "role add r",
                     "role revoke r2 %s ac" % " ".join(grant))):
                 self.assertIn("still serves the old state", output)
-        self.assertIn("No changes", plan.result())
         self.assertNotIn("x-confman-replication", preview.result().headers)
         for path in "f?environment=prod", "new":
             self.assertEqual(eu.get("flags/" + path)["definition"],

@@ -136,7 +136,7 @@ def test_a_late_write_counts_from_its_arrival(two: Federation) -> None:
         last = now()
     event, = us.get("timeline?kind=config&since=" + last)["items"]
     assert event["changes"][0]["name"] == "app/other" and event["written_at"] < during
-    assert us.get("timeline?late=true")["items"] == [event]
+    assert us.get("timeline?kind=config&late=true")["items"] == [event]
     assert "arrived late" in us.cli("timeline")
     report = eu.cli("region", "recover")
     assert "applied: config app/other changed in default" in report

@@ -139,6 +139,12 @@ static void queue_undo(struct region_state *s, struct span job, const struct kv_
     buf_close(&bytes);
 }
 
+/* An open draft has a state only if it has followed other scheduled drafts. */
+static bool is_open(struct span state)
+{
+    return !state.len || span_starts(state, SPAN("{\"state\":\"open\",\"since_ms\":"));
+}
+
 static bool is_stop(struct span key, enum phase was, enum phase is, struct span before,
                     struct span after)
 {
@@ -147,7 +153,7 @@ static bool is_stop(struct span key, enum phase was, enum phase is, struct span 
         return was != STOPPED || span_equal(before, after);
     /* A schedule is canceled or moved, or a draft's rollout is rolled back. */
     return is_draft(key) &&
-           (was == SCHEDULED ? !after.len || is == SCHEDULED : was == RUNNING && is == IDLE);
+           (was == SCHEDULED ? is_open(after) || is == SCHEDULED : was == RUNNING && is == IDLE);
 }
 
 static bool is_lift(struct span key, enum phase was, enum phase is)
