@@ -120,9 +120,10 @@ static void require_turn(struct change_set *c, const struct draft *d, const stru
                          earlier));
 }
 
-static int64_t scheduled_ms(const struct draft *d)
+/* This time makes the draft a predecessor. Release 0.4 does not know the states that follow. */
+static int64_t scheduled_ms(const struct change_set *c, const struct draft *d)
 {
-    return d->state == DRAFT_SCHEDULED ? d->at_ms : 0;
+    return d->state == DRAFT_SCHEDULED && draft_has_release_0_5(c) ? d->at_ms : 0;
 }
 
 static bool changes_nothing(const struct change_set *c, const struct kv *kv)
@@ -142,7 +143,7 @@ void draft_publish(struct change_set *c, struct draft *d, const struct kv *kv, s
                         "it would change nothing now: schedule it after the draft that it undoes");
     change_set_drop_noops(c, kv, arena);
     draft_require_unchanged(c, d, arena);
-    draft_put_state(c, d, DRAFT_PUBLISHED, scheduled_ms(d), SPAN_NONE, arena);
+    draft_put_state(c, d, DRAFT_PUBLISHED, scheduled_ms(c, d), SPAN_NONE, arena);
 }
 
 static void require_one_txn(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -163,7 +164,7 @@ void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *
     require_turn(c, d, kv, arena);
     require_one_txn(c, kv, arena);
     draft_require_unchanged(c, d, arena);
-    draft_put_state(c, d, DRAFT_ROLLING, scheduled_ms(d),
+    draft_put_state(c, d, DRAFT_ROLLING, scheduled_ms(c, d),
                     arena_format_span(arena, "rollout %lld", (long long)rollout), arena);
 }
 
