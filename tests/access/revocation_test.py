@@ -1,7 +1,6 @@
 """Logouts, revoked tokens and disabled or busy accounts, at one member and at the others."""
 import http.client
 import json
-import os
 import re
 import select
 import subprocess
