@@ -139,7 +139,7 @@ static void require_existence(struct window *w)
         kv_get(w->kv, project_record_key(c->project->name, w->arena), 0);
     if (!record || c->n_faults)
         return;
-    char time[RFC3339_BYTES];
+    char time[RFC3339_BYTES + 1] = { 0 };
     struct span author;
     int64_t created_ms, created = kv_create_revision(record);
     bool is_known = kv_get_creation_time_and_author(w->kv, record, &created_ms, &author);
