@@ -44,6 +44,8 @@ def two_homes(federation, removed):
         yield
         if removed:
             federation.proxy.tell("heal")
+            # Until eu has heard of its removal, a rejoin has nothing to do.
+            eventually(lambda: "removed" in [a["kind"] for a in eu.get("regions")["alarms"]])
             eventually(lambda: eu.ask("POST", "regions:rejoin", {}).status < 300)
 
 
