@@ -201,15 +201,17 @@ class UnitsTest(unittest.TestCase):
 
     def test_a_first_start_waits_for_its_check(self):
         mark = os.path.join(self.folder, "healthy")
+        # The rollout comes first: a program that started with the old value would need a restart.
+        self.program("shop; host=h")
+        self.start(bake_s=600, waves=[{}])
+        self.until("going", lambda r: r["clients"]["running"] == 1)
         self.confman_run("--service", "web", "--port", str(free_port()), "--drain", "0",
                          "--on-change", "exec:true",
                          "--check", "exec:test -e " + mark)
-        wait_until(lambda: ask(self.node.endpoint, "GET", "/v1/deliveries?environment=" + self.env)
-                   [1]["counts"]["silent"], SECONDS, "it has subscribed")
-        self.start()
-        self.until("going", lambda r: "have not acknowledged" in r["gates"][0].get("why", ""))
+        self.until("going", lambda r: "have not acknowledged" in r["gates"][0].get("why", "") and
+                   (r["clients"]["in"], r["clients"]["running"]) == (2, 1))
         open(mark, "w").close()
-        self.until("done")
+        self.until("going", lambda r: r["clients"]["running"] == 2)
 
     @pytest.mark.check
     def test_a_start_with_new_values_waits_for_the_reload_command(self):

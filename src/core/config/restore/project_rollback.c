@@ -239,9 +239,10 @@ static void restore_from_backup(struct window *w, const struct change *x)
 {
     struct secret s;
     const char *why;
-    if (change_is_of_secret(x) && secret_read(x->value, &s) != ERR_OK)
+    bool is_secret = change_is_of_secret(x);
+    if (is_secret && secret_read(x->value, &s) != ERR_OK)
         refuse_value(w, x->key, "its record is damaged");
-    else if (change_is_of_secret(x))
+    else if (is_secret)
         restore_secret(w, x->key,
                        s.n ? s.versions[s.n - 1]
                            : (struct secret_version){ .number = SECRET_VERSION_LOST });
