@@ -111,6 +111,9 @@ struct reference {
 /* Parses a reference. Returns false if it is invalid, but still fills in *out as far as
  * possible. */
 bool reference_read(struct span text, struct reference *out);
+/* Sets *text to what stands between the braces of the next reference in *rest, and moves *rest
+ * past it. Returns false if there is none. */
+bool reference_next(struct span *rest, struct span *text);
 /* Calls the callback for each valid reference in a value. type is an enum kv_type. The spans point
  * into the value or the arena. */
 void config_for_each_reference(struct span value, uint8_t type, struct arena *arena,

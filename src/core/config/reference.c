@@ -56,22 +56,30 @@ struct reference_visitor {
 };
 
 /* Must find the same references as expand_text in resolve.c. */
-static void each_in_text(const struct reference_visitor *e, struct span text)
+bool reference_next(struct span *rest, struct span *text)
 {
     const uint8_t *dollar, *end;
-    while (text.len && (dollar = memmem(text.data, text.len, "${", 2)) != NULL) {
-        bool escaped = dollar > text.data && dollar[-1] == '$';
-        struct reference r;
-        text = span_from(text, (size_t)(dollar - text.data) + 2);
+    while (rest->len && (dollar = memmem(rest->data, rest->len, "${", 2)) != NULL) {
+        bool escaped = dollar > rest->data && dollar[-1] == '$';
+        *rest = span_from(*rest, (size_t)(dollar - rest->data) + 2);
         if (escaped)
             continue;
-        end = text.len ? memchr(text.data, '}', text.len) : NULL;
+        end = rest->len ? memchr(rest->data, '}', rest->len) : NULL;
         if (!end)
-            return;
-        if (reference_read(span_of(text.data, (size_t)(end - text.data)), &r))
-            e->visit(e->context, &r);
-        text = span_from(text, (size_t)(end - text.data) + 1);
+            return false;
+        *text = span_of(rest->data, (size_t)(end - rest->data));
+        *rest = span_from(*rest, text->len + 1);
+        return true;
     }
+    return false;
+}
+
+static void each_in_text(const struct reference_visitor *e, struct span rest)
+{
+    struct reference r;
+    for (struct span text; reference_next(&rest, &text);)
+        if (reference_read(text, &r))
+            e->visit(e->context, &r);
 }
 
 struct span config_next_json_string(struct span json, size_t *at)

@@ -29,31 +29,23 @@ static bool names_config(const struct renamer *r, const struct reference *x)
             span_list_contains(r->environments.items, r->environments.n, x->environment));
 }
 
-/* Must find the same references as config_for_each_reference. Returns `text` if it has none. */
+/* Returns `text` itself if it has no reference to the config. */
 static struct span rewrite_text(const struct renamer *r, struct span text)
 {
     struct span rest = text;
-    const uint8_t *dollar, *end;
+    struct reference x;
     size_t copied = 0;
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    while (rest.len && (dollar = memmem(rest.data, rest.len, "${", 2)) != NULL) {
-        bool escaped = dollar > rest.data && dollar[-1] == '$';
-        struct reference x;
-        rest = span_from(rest, (size_t)(dollar - rest.data) + 2);
-        if (escaped)
+    for (struct span inner; reference_next(&rest, &inner);) {
+        if (!reference_read(inner, &x) || !names_config(r, &x))
             continue;
-        if (!rest.len || !(end = memchr(rest.data, '}', rest.len)))
-            break;
-        if (reference_read(span_of(rest.data, (size_t)(end - rest.data)), &x) &&
-            names_config(r, &x)) {
-            buf_span(&b, span_of(text.data + copied, (size_t)(rest.data - text.data) - copied));
-            buf_span(&b, x.environment);
-            buf_text(&b, x.environment.len || span_contains(r->to, SPAN(":")) ? ":" : "");
-            buf_span(&b, r->to);
-            copied = (size_t)(end - text.data);
-        }
-        rest = span_from(rest, (size_t)(end - rest.data) + 1);
+        size_t at = (size_t)(inner.data - text.data);
+        buf_span(&b, span_of(text.data + copied, at - copied));
+        buf_span(&b, x.environment);
+        buf_text(&b, x.environment.len || span_contains(r->to, SPAN(":")) ? ":" : "");
+        buf_span(&b, r->to);
+        copied = at + inner.len;
     }
     if (!copied) {
         buf_close(&b);
