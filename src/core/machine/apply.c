@@ -505,7 +505,8 @@ void machine_level_begins(struct machine *m)
         kv_track_creation_info(m->kv);
     /* A region can have received projects while its members did not know them. */
     if (m->level >= MACHINE_LEVEL_0_4)
-        auth_set_source(m->auth, project_derive, m->kv);
+        auth_set_source(m->auth,
+ m->level >= MACHINE_LEVEL_0_5 ? project_derive : project_derive_0_4, m->kv);
     if (m->level >= MACHINE_LEVEL_0_5)
         auth_narrow_schemas(m->auth);
 }

@@ -1,66 +1,57 @@
 /* Derives the permissions of a project's roles. They are the ranges that grants expand to
  * (api/rest/access/grant.c), so every protocol already obeys them. */
+#include "core/project/derive.h"
 #include "base/format.h"
-#include "base/vec.h"
-#include "core/keys/keys.h"
-#include "core/project/project.h"
 
-struct deriver {
-    const struct project *project;
-    struct arena *arena;
-    VEC(struct auth_permission) list;
-};
-
-static void allow_key(struct deriver *d, enum auth_right right, struct span key)
+void derive_allow_key(struct deriver *d, enum auth_right right, struct span key)
 {
     struct auth_permission p = { (int32_t)right, key, SPAN_NONE };
     VEC_PUSH(&d->list, d->arena->alloc, p);
 }
 
-static void allow_prefix(struct deriver *d, enum auth_right right, struct span prefix)
+void derive_allow_prefix(struct deriver *d, enum auth_right right, struct span prefix)
 {
     struct auth_permission p = { (int32_t)right, prefix, kv_prefix_end(prefix, d->arena) };
     VEC_PUSH(&d->list, d->arena->alloc, p);
 }
 
-static struct span folder(struct deriver *d, enum keys_prefix_id keys, struct span name)
+struct span derive_folder(struct deriver *d, enum keys_prefix_id keys, struct span name)
 {
     return ARENA_JOIN(d->arena, keys_prefix(keys), name, SPAN("/"));
 }
 
-/* Allows the project's two prefixes below `root`. */
-static void allow_owned(struct deriver *d, enum auth_right right, struct span root)
+void derive_allow_owned(struct deriver *d, enum auth_right right, struct span root)
 {
-    allow_prefix(d, right, ARENA_JOIN(d->arena, root, d->project->name, SPAN(".")));
-    allow_prefix(d, right, ARENA_JOIN(d->arena, root, d->project->name, SPAN("/")));
+    derive_allow_prefix(d, right, ARENA_JOIN(d->arena, root, d->project->name, SPAN(".")));
+    derive_allow_prefix(d, right, ARENA_JOIN(d->arena, root, d->project->name, SPAN("/")));
 }
 
 static void allow_values(struct deriver *d, enum auth_right right, struct span environment)
 {
-    struct span configs = folder(d, KEYS_CONFIG, environment);
-    allow_prefix(d, AUTH_READ, ARENA_JOIN(d->arena, configs, SPAN(PROJECT_SHARED_PREFIX)));
-    allow_owned(d, right, configs);
-    allow_owned(d, right, folder(d, KEYS_FLAG, environment));
-    allow_key(d, AUTH_READ, ARENA_JOIN(d->arena, keys_prefix(KEYS_FLAGSET), environment));
+    struct span configs = derive_folder(d, KEYS_CONFIG, environment);
+    derive_allow_prefix(d, AUTH_READ, ARENA_JOIN(d->arena, configs, SPAN(PROJECT_SHARED_PREFIX)));
+    derive_allow_owned(d, right, configs);
+    derive_allow_owned(d, right, derive_folder(d, KEYS_FLAG, environment));
+    derive_allow_key(d, AUTH_READ, ARENA_JOIN(d->arena, keys_prefix(KEYS_FLAGSET), environment));
 }
 
 static void allow_verb(struct deriver *d, enum keys_prefix_id verb, struct span environment)
 {
-    allow_owned(d, AUTH_READ_WRITE, folder(d, verb, environment));
+    derive_allow_owned(d, AUTH_READ_WRITE, derive_folder(d, verb, environment));
 }
 
 static void allow_secrets(struct deriver *d, enum auth_right right, struct span environment)
 {
-    struct span all = folder(d, KEYS_SECRET, d->project->name);
-    allow_prefix(d, right, ARENA_JOIN(d->arena, all, environment, SPAN("/")));
+    struct span all = derive_folder(d, KEYS_SECRET, d->project->name);
+    derive_allow_prefix(d, right, ARENA_JOIN(d->arena, all, environment, SPAN("/")));
 }
 
 /* `path` is a namespace, or "NAMESPACE/SERVICE". */
 static void allow_instances(struct deriver *d, enum auth_right right, struct span path)
 {
-    allow_prefix(d, right, folder(d, KEYS_SERVICE, path));
-    allow_prefix(d, right, folder(d, KEYS_HEALTH, path));
-    allow_prefix(d, right, folder(d, KEYS_MAINTENANCE, path));
+    derive_allow_prefix(d, right, derive_folder(d, KEYS_SERVICE, path));
+    derive_allow_prefix(d, right, derive_folder(d, KEYS_HEALTH, path));
+    derive_allow_prefix(d, right, derive_folder(d, KEYS_MAINTENANCE, path));
 }
 
 static void allow_services(struct deriver *d, enum auth_right right, struct span name_space)
@@ -70,10 +61,10 @@ static void allow_services(struct deriver *d, enum auth_right right, struct span
         allow_instances(d, right, ARENA_JOIN(d->arena, name_space, SPAN("/"), services->items[i]));
 }
 
-static void derive_app(struct deriver *d, const struct kv *kv, struct span environment)
+static void derive_app(struct deriver *d, struct span environment)
 {
     struct span sources[ENVIRONMENT_LEVELS_MAX + 1];
-    size_t n = project_sources(kv, environment, d->arena, sources);
+    size_t n = project_sources(d->kv, environment, d->arena, sources);
     for (size_t i = 0; i < n; i++)
         allow_values(d, AUTH_READ, sources[i]);
     allow_secrets(d, AUTH_READ, environment);
@@ -100,41 +91,52 @@ static void derive_environment(struct deriver *d, enum project_role_kind kind,
         allow_services(d, right, project_service_namespace(d->project, e->name, d->arena));
 }
 
-static void derive_team(struct deriver *d, const struct kv *kv, enum project_role_kind kind)
+static void derive_team(struct deriver *d, enum project_role_kind kind)
 {
-    struct project_scope scope = project_scope(kv, d->project, d->arena);
+    struct project_scope scope = project_scope(d->kv, d->project, d->arena);
     for (size_t i = 0; i < scope.n; i++)
         derive_environment(d, kind, &scope.items[i]);
     /* The routes of drafts decide by the keys that a draft changes who may see and edit it. */
     enum auth_right drafts = kind == PROJECT_VIEWER ? AUTH_READ : AUTH_READ_WRITE;
-    allow_prefix(d, drafts, keys_prefix(KEYS_DRAFT));
-    allow_prefix(d, drafts, keys_prefix(KEYS_DRAFT_DUE));
-    allow_key(d, AUTH_READ, project_guard_key(d->project->name, d->arena));
-    allow_owned(d, AUTH_READ, keys_prefix(KEYS_GUARD));
+    derive_allow_prefix(d, drafts, keys_prefix(KEYS_DRAFT));
+    derive_allow_prefix(d, drafts, keys_prefix(KEYS_DRAFT_DUE));
+    derive_allow_key(d, AUTH_READ, project_guard_key(d->project->name, d->arena));
+    derive_allow_owned(d, AUTH_READ, keys_prefix(KEYS_GUARD));
     if (kind == PROJECT_APPROVER || kind == PROJECT_OWNER)
-        allow_prefix(d, AUTH_READ_WRITE, folder(d, KEYS_SECRET, d->project->name));
+        derive_allow_prefix(d, AUTH_READ_WRITE, derive_folder(d, KEYS_SECRET, d->project->name));
     bool sets_schemas = kind == PROJECT_OWNER || (kind == PROJECT_CI && !d->project->review.n);
-    allow_owned(d, sets_schemas ? AUTH_READ_WRITE : AUTH_READ, keys_prefix(KEYS_SCHEMA));
-    allow_key(d, AUTH_READ, keys_prefix(KEYS_SCHEMA)); /* the schema of all configs */
+    derive_allow_owned(d, sets_schemas ? AUTH_READ_WRITE : AUTH_READ, keys_prefix(KEYS_SCHEMA));
+    derive_allow_key(d, AUTH_READ, keys_prefix(KEYS_SCHEMA)); /* the schema of all configs */
 }
 
-struct auth_permissions project_derive(const void *kv, struct span name, struct arena *arena)
+static struct auth_permissions derive(const struct kv *kv, bool has_0_5, struct span name,
+                                      struct arena *arena)
 {
     struct project_role role;
     struct project p;
     if (!project_role_parse(name, &role) || !project_load(kv, role.project, arena, &p) ||
         (role.kind == PROJECT_APP && !project_has(p.environments, role.environment)))
         return (struct auth_permissions){ NULL, 0 };
-    struct deriver d = { .project = &p, .arena = arena };
+    struct deriver d = { .kv = kv, .project = &p, .arena = arena, .has_0_5 = has_0_5 };
     if (role.kind == PROJECT_APP)
-        derive_app(&d, kv, role.environment);
+        derive_app(&d, role.environment);
     else
-        derive_team(&d, kv, role.kind);
-    allow_key(&d, AUTH_READ, project_record_key(p.name, arena));
-    allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_ENV));
+        derive_team(&d, role.kind);
+    derive_allow_key(&d, AUTH_READ, project_record_key(p.name, arena));
+    derive_allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_ENV));
     struct auth_permission *items = ARENA_ARRAY(arena, struct auth_permission, d.list.n);
     struct auth_permissions out = { items, d.list.n };
     memcpy(items, d.list.items, d.list.n * sizeof(*items));
     VEC_CLOSE(&d.list, arena->alloc);
     return out;
+}
+
+struct auth_permissions project_derive(const void *kv, struct span role, struct arena *arena)
+{
+    return derive(kv, true, role, arena);
+}
+
+struct auth_permissions project_derive_0_4(const void *kv, struct span role, struct arena *arena)
+{
+    return derive(kv, false, role, arena);
 }

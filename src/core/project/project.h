@@ -155,3 +155,5 @@ bool project_key_of(const struct auth *auth, struct span user, struct project_ro
 /* Returns the permissions of a project's role. They are empty for any other name. `kv` is the
  * store; the signature is that of auth_derive_fn. */
 struct auth_permissions project_derive(const void *kv, struct span role, struct arena *arena);
+/* The same for cluster version 32. */
+struct auth_permissions project_derive_0_4(const void *kv, struct span role, struct arena *arena);
