@@ -44,10 +44,10 @@ static const struct auth_goal *user_goal(struct call *call)
     return &request->goal;
 }
 
-void account_commit(struct call_request *request, const struct access_request *write_request,
-                    const struct account *a, int64_t revision, const struct auth_goal *goal)
+struct request account_plan_write(struct node *n, const struct access_request *write_request,
+                                  const struct account *a, int64_t revision,
+                                  const struct auth_goal *goal)
 {
-    struct node *n = request->call->node;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
     struct kv_op *write = ARENA_ARRAY(&n->turn, struct kv_op, 2);
     struct span place = account_place(write_request->name, &n->turn);
@@ -69,6 +69,13 @@ void account_commit(struct call_request *request, const struct access_request *w
     /* A public key has no user, by whose role the state machine could recognize an owner. */
     if (!goal && account_is_public(a))
         r.auth_revision = REQUEST_BY_NODE;
+    return r;
+}
+
+void account_commit(struct call_request *request, const struct access_request *write_request,
+                    const struct account *a, int64_t revision, const struct auth_goal *goal)
+{
+    struct request r = account_plan_write(request->call->node, write_request, a, revision, goal);
     call_commit(request, &r);
 }
 

@@ -27,6 +27,10 @@ enum err account_add_key(struct node *n, struct span caller, struct access_reque
  * may be NULL. */
 void account_commit(struct call_request *request, const struct access_request *write_request,
                     const struct account *a, int64_t revision, const struct auth_goal *goal);
+/* Returns the write that account_commit proposes. It is valid in this loop iteration. */
+struct request account_plan_write(struct node *n, const struct access_request *write_request,
+                                  const struct account *a, int64_t revision,
+                                  const struct auth_goal *goal);
 
 /* Returns false if the validated request neither disables nor enables a user. Otherwise it makes
  * the whole change, and answers the call. */

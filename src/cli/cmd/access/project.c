@@ -4,6 +4,7 @@
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/access/auth_rpc.h"
+#include "cli/cmd/access/project_key.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -48,27 +49,6 @@ static void print_members(const json_t *project)
     table_print(columns, NULL, json_object_get(project, "members"), NULL);
 }
 
-static void key_cells(struct table *t, const json_t *key)
-{
-    table_add_list_cell(t, json_object_get(key, "holders"));
-    table_add_list_cell(t, json_object_get(key, "origins"));
-}
-
-static void print_keys(const json_t *project)
-{
-    static const struct column columns[] = {
-        { "KEY", "%s", .field = "name" },
-        { "ROLE", "\t%s", .field = "role" },
-        { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
-        { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
-        { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
-        { "SEEN BY", .pipe = "\t%s", .otherwise = "-" },
-        { "ORIGINS", .pipe = "\t%s", .optional = true },
-        { 0 },
-    };
-    table_print(columns, NULL, json_object_get(project, "keys"), key_cells);
-}
-
 static void print_project(const json_t *project)
 {
     print_settings(project);
@@ -78,7 +58,7 @@ static void print_project(const json_t *project)
     }
     if (json_array_size(json_object_get(project, "keys"))) {
         putchar('\n');
-        print_keys(project);
+        project_print_keys(project);
     }
 }
 
@@ -98,18 +78,6 @@ static void print_projects(const json_t *answer)
         { 0 },
     };
     table_print(columns, NULL, json_object_get(answer, "projects"), project_cells);
-}
-
-static void print_key(const json_t *key)
-{
-    print_template("{key}\n", key);
-    if (!terminal_stdout_is_tty())
-        return;
-    if (span_is(jsonr_get_text(key, "role"), "public"))
-        puts("The key is shown only once. It is safe in a web page or an app, and evaluates the "
-             "flags\nthat you mark with confman flag set NAME --public.");
-    else
-        puts("The key is shown only once. Programs read it from CONFMAN_TOKEN.");
 }
 
 /* ---- create, set ---- */
@@ -239,49 +207,6 @@ static int run_member(const struct options *o, struct arena *arena)
     return request_run(&named, arena);
 }
 
-static void put_origins(const struct options *o, struct jsonw *w)
-{
-    const struct option_list *given = option_list(o, "origin");
-    jsonw_put_array(w, "origins");
-    for (int i = 0; i < given->n; i++)
-        for (struct span rest = span_text(given->items[i]); rest.len;)
-            jsonw_text(w, span_cut(&rest, ','));
-    jsonw_array_end(w);
-}
-
-static int write_origins(const struct options *o, struct cli_request *r)
-{
-    struct jsonw w;
-    if (!option_given(o, "origin") && !option_flag(o, "no-origins"))
-        return cli_error(EXIT_USAGE, "project key set: give --origin URL, or --no-origins");
-    jsonw_open(&w, &r->body);
-    jsonw_object(&w);
-    put_origins(o, &w);
-    jsonw_object_end(&w);
-    return EXIT_DONE;
-}
-
-static int write_key(const struct options *o, struct cli_request *r)
-{
-    struct jsonw w;
-    if (!option_flag(o, "ci") && !option_given(o, "environment"))
-        return cli_error(EXIT_USAGE, "project key add: give --environment NAME for an "
-                                     "application's key, or --ci for a pipeline's");
-    jsonw_open(&w, &r->body);
-    jsonw_object(&w);
-    jsonw_put_string_if_set(&w, "environment", option_text(o, "environment"));
-    jsonw_put_string_if_set(&w, "role",
-                            option_flag(o, "ci")       ? "ci"
-                            : option_flag(o, "public") ? "public"
-                                                       : NULL);
-    if (option_given(o, "origin"))
-        put_origins(o, &w);
-    jsonw_put_string_if_set(&w, "name", option_text(o, "name"));
-    jsonw_put_number_if_set(&w, "ttl_s", option_number(o, "ttl"));
-    jsonw_object_end(&w);
-    return EXIT_DONE;
-}
-
 /* ---- confman project ---- */
 
 static const struct cli_option opt_environments = {
@@ -322,40 +247,6 @@ static const struct cli_option opt_group = {
     "group", OPTION_FLAG,
     .text = "USER is a group of single sign-on, as the issuer's tokens name it"
 };
-static const struct cli_option opt_key_environment = {
-    "environment", OPTION_TEXT, "NAME", .text = "a key for the application in this environment",
-    .excludes = "ci"
-};
-static const struct cli_option opt_ci = {
-    "ci", OPTION_FLAG, .text = "a key for a pipeline, which plans, applies and proposes"
-};
-static const struct cli_option opt_public = {
-    "public", OPTION_FLAG,
-    .text = "a key for browsers and phones, which only evaluates the environment's public flags",
-    .excludes = "ci"
-};
-static const struct cli_option opt_origin = {
-    "origin", OPTION_LIST, "URL",
-    .text = "a site whose pages may use the public key, such as https://shop.example; repeat it "
-            "for several. Phones need none"
-};
-static const struct cli_option opt_no_origins = { "no-origins", OPTION_FLAG,
-                                                  .text = "allow no web page",
-                                                  .excludes = "origin" };
-static const struct cli_option opt_name = {
-    "name", OPTION_TEXT, "NAME",
-    .text = "the key's name (default: its environment, public-ENVIRONMENT, or ci)"
-};
-static const struct cli_option opt_ttl = {
-    "ttl", OPTION_SECONDS, "DURATION",
-    .text = "how long the key is valid; 0 is forever (default: forever, and for rotate the "
-            "lifetime of the previous key)",
-    .sends_zero = true
-};
-static const struct cli_option opt_grace = { "grace", OPTION_SECONDS, "DURATION",
-                                             .text =
-                                                 "how long the old key stays valid (default: 0)" };
-
 static const struct cli_option opt_one_environment = {
     "environment", OPTION_TEXT, "NAME", .text = "restore only this environment, and no schemas"
 };
@@ -419,25 +310,27 @@ static const struct cli_verb project_verbs[] = {
       .path = "/v1/projects/$2", .names = { NAMES_PROJECT, .arg = 2 }, .print = print_members,
       .text = "list the members" },
     { "key add [PROJECT]", VERB_WRITES, .method = "POST", .path = "/v1/projects/$2/keys",
-      .names = { NAMES_PROJECT, .arg = 2 }, .prepare = write_key, .print = print_key,
+      .names = { NAMES_PROJECT, .arg = 2 }, .prepare = project_write_new_key,
+      .print = project_print_new_key,
       .text = "create a key for an application, its browsers or a pipeline, and print it once",
-      .options = { &opt_key_environment, &opt_ci, &opt_public, &opt_origin, &opt_name, &opt_ttl },
+      .options = { &opt_key_environment, &opt_key_ci, &opt_key_public, &opt_key_origin,
+                   &opt_key_name, &opt_key_ttl },
       .would = "add a key to project $2" },
     { "key set [PROJECT] NAME", VERB_WRITES, .method = "POST",
       .path = "/v1/projects/$2/keys?key=$3&action=set", .names = { NAMES_PROJECT, .arg = 2 },
-      .prepare = write_origins, .says = "OK", .text = "replace the origins of a public key",
-      .options = { &opt_origin, &opt_no_origins },
+      .prepare = project_write_origins, .says = "OK", .text = "replace the origins of a public key",
+      .options = { &opt_key_origin, &opt_key_no_origins },
       .would = "replace the origins of key $3 of project $2" },
     { "key rotate [PROJECT] NAME", VERB_DESTROYS, .method = "POST",
       .path = "/v1/projects/$2/keys?key=$3&action=rotate", .body = "{grace_s=--grace, ttl_s=--ttl}",
-      .names = { NAMES_PROJECT, .arg = 2 }, .print = print_key,
-      .text = "replace a key, and print the new one", .options = { &opt_grace, &opt_ttl },
+      .names = { NAMES_PROJECT, .arg = 2 }, .print = project_print_new_key,
+      .text = "replace a key, and print the new one", .options = { &opt_key_grace, &opt_key_ttl },
       .would = "replace key $3 of project $2 with a new one" },
     { "key remove [PROJECT] NAME", VERB_DESTROYS, .method = "DELETE",
       .path = "/v1/projects/$2/keys?key=$3", .names = { NAMES_PROJECT, .arg = 2 }, .says = "OK",
       .text = "revoke a key", .would = "revoke key $3 of project $2" },
     { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
-      .names = { NAMES_PROJECT, .arg = 2 }, .print = print_keys, .text = "list the keys" },
+      .names = { NAMES_PROJECT, .arg = 2 }, .print = project_print_keys, .text = "list the keys" },
     { HISTORY_VERB("[PROJECT]"), .names = { NAMES_PROJECT, .arg = 1 } },
     { 0 },
 };

@@ -1,0 +1,144 @@
+/* Creates, rotates and removes the keys of a project. */
+#include "base/format.h"
+#include "node/rest/projects_int.h"
+
+static bool has_expired(const struct account *a, int64_t now_ms)
+{
+    for (size_t i = 0; i < a->n; i++)
+        if (!a->keys[i].expires_ms || a->keys[i].expires_ms > now_ms)
+            return false;
+    return a->n > 0;
+}
+
+/* Finds an expired key that is in the way of the new one: one that it would replace, or any if the
+ * project is full. */
+static const struct project_key *find_expired_key(struct project_call *c, struct account *a)
+{
+    const struct project_request *asked = c->asked;
+    struct node *node = c->request.call->node;
+    const struct project_key *found = NULL;
+    size_t n;
+    const struct project_key *keys =
+        project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
+    for (const struct project_key *k = keys; k < keys + n && replica_clock_is_trusted(node); k++) {
+        struct account one;
+        bool replaces = span_equal(k->name, asked->key) && k->role.kind == asked->role.kind &&
+                        span_equal(k->role.environment, asked->role.environment);
+        if ((replaces || (!found && n >= PROJECT_KEYS_MAX)) &&
+            account_read(kv_value(k->account), c->arena, &one) == ERR_OK &&
+            has_expired(&one, loop_wall_ms(node->loop)) && !(replaces && one.disabled)) {
+            found = k;
+            *a = one;
+        }
+    }
+    return found;
+}
+
+/* A command deletes one user at most, so the expired key goes in a write of its own. That is the
+ * server's write, because the caller need not be allowed to remove the key. */
+static bool remove_expired_key(struct project_call *c)
+{
+    struct account a;
+    const struct project_key *k = find_expired_key(c, &a);
+    if (!k)
+        return false;
+    struct access_request removal = { .verb = ACCESS_ACCOUNT_DELETE,
+                                      .name =
+                                          project_key_account(c->asked->name, k->name, c->arena) };
+    struct auth_goal *goal = ARENA_NEW(c->arena, struct auth_goal);
+    *goal = (struct auth_goal){ .user = k->user, .deletes_user = true };
+    struct request r =
+        account_plan_write(c->request.call->node, &removal, &a, k->account->mod_revision,
+                           account_is_public(&a) ? NULL : goal);
+    r.auth_revision = REQUEST_BY_NODE;
+    c->makes_room = true;
+    call_commit(&c->request, &r);
+    return true;
+}
+
+static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, struct account *a,
+                             bool has_account)
+{
+    const struct project_request *asked = c->asked;
+    size_t n;
+    if (asked->role.kind == PROJECT_PUBLIC && !machine_supports(c->machine, FEATURE_0_5))
+        return ERR_LEVEL;
+    if (asked->role.kind != PROJECT_CI &&
+        !project_has(c->change.project.environments, asked->role.environment))
+        return project_call_fail(c, ERR_PROJECT_INVALID,
+                                 arena_format(c->arena,
+                                              "%.*s is not one of the project's environments",
+                                              SPAN_ARG(asked->role.environment)));
+    if (remove_expired_key(c))
+        return ERR_OK;
+    if (has_account || auth_who(c->machine->auth, goal->user))
+        return project_call_fail(
+            c, ERR_PROJECT_CONFLICT,
+            arena_format(c->arena,
+                         "the key %.*s exists already; rotate it, or give the new one "
+                         "another name",
+                         SPAN_ARG(asked->key)));
+    project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
+    if (n >= PROJECT_KEYS_MAX)
+        return project_call_fail(c, ERR_PROJECT_CONFLICT,
+                                 "a project has at most 100 keys; remove one first");
+    if (asked->role.kind == PROJECT_PUBLIC) {
+        a->public_environment = asked->role.environment;
+        a->origins = asked->origins;
+        return ERR_OK;
+    }
+    struct span *role = ARENA_NEW(c->arena, struct span);
+    *role = project_role_name(asked->role, c->arena);
+    goal->roles = role;
+    goal->n_roles = 1;
+    return ERR_OK;
+}
+
+/* Finds the key that the request names, and gives it the origins of a PROJECT_KEY_SET. */
+static enum err find_key(struct project_call *c, struct span user, struct account *a,
+                         bool has_account)
+{
+    struct project_role role = { .kind = PROJECT_PUBLIC, .environment = a->public_environment };
+    if (!has_account || (!account_is_public(a) && !project_key_of(c->machine->auth, user, &role)))
+        return project_call_fail(
+            c, ERR_NOT_FOUND,
+            arena_format(c->arena, "the project has no key %.*s", SPAN_ARG(c->asked->key)));
+    c->asked->role.kind = role.kind;
+    c->asked->role.environment = arena_copy(c->arena, role.environment);
+    if (c->asked->verb == PROJECT_KEY_SET && !account_is_public(a))
+        return project_call_fail(
+            c, ERR_PROJECT_INVALID,
+            "only a public key has origins; create one with confman project key add "
+            "--public");
+    if (c->asked->verb == PROJECT_KEY_SET)
+        a->origins = c->asked->origins;
+    c->asked->origins =
+        (struct auth_names){ ARENA_ARRAY(c->arena, struct span, a->origins.n + 1), a->origins.n };
+    for (size_t i = 0; i < a->origins.n; i++)
+        c->asked->origins.items[i] = arena_copy(c->arena, a->origins.items[i]);
+    return ERR_OK;
+}
+
+enum err project_change_key(struct project_call *c)
+{
+    struct node *n = c->request.call->node;
+    struct project_request *asked = c->asked;
+    struct auth_goal *goal = ARENA_NEW(c->arena, struct auth_goal);
+    struct account a;
+    int64_t revision;
+    enum err e = account_load_for_change(n, asked->account.name, &a, &revision);
+    if (e != ERR_OK && e != ERR_NOT_FOUND)
+        return e;
+    goal->user = account_user(asked->account.name, c->arena);
+    goal->deletes_user = asked->verb == PROJECT_KEY_REMOVE;
+    e = asked->verb == PROJECT_KEY_ADD ? plan_new_key(c, goal, &a, e == ERR_OK)
+                                       : find_key(c, goal->user, &a, e == ERR_OK);
+    if (c->makes_room)
+        return ERR_OK;
+    if (e == ERR_OK && asked->verb <= PROJECT_KEY_ROTATE)
+        e = account_add_key(n, c->request.user, &asked->account, &a);
+    if (e == ERR_OK)
+        account_commit(&c->request, &asked->account, &a, revision,
+                       account_is_public(&a) ? NULL : goal);
+    return e;
+}
