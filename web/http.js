@@ -1,5 +1,5 @@
 // Requests as whoever has signed in. The session is a cookie that scripts cannot read.
-import { h, button, field, dialog, note } from "./dom.js";
+import { h, button, field, dialog, note, sentence } from "./dom.js";
 import { faultsOf, messageOf } from "./refusal.js";
 
 /** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
@@ -23,7 +23,7 @@ function remember(next) {
 
 export class Refused extends Error {
   constructor(status, body) {
-    super(messageOf(status, body));
+    super(messageOf(status, body) + (body?.help ? ` ${sentence(body.help)}` : ""));
     this.status = status;
     this.code = body && body.code;
     this.body = body;

@@ -19,8 +19,10 @@ import { verdict } from "./parts.js";
  */
 
 /** @param {string} [name] */
-const nameGuard = (name) =>
-  name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+function nameGuard(name) {
+  if (name?.startsWith("project:")) return `the review of project ${name.slice("project:".length)}`;
+  return name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+}
 
 /** @param {Guard} guard */
 function describeGuard({ name, approvals, rollout }) {

@@ -8,6 +8,7 @@ import { sentence } from "./dom.js";
  */
 const REWORDINGS = [
   [/^\/changes\/\d+: /, ""],
+  [/ \(--draft\)/, ""],
   [/: see errors; change them first, or force the change with force=true$/, ". Change them first"],
   [/: see errors; register one, or force the write$/, ". Register one first"],
   [/: see errors$/, ""],

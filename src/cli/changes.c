@@ -14,7 +14,9 @@
 static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
 {
     const char *name = json_string_value(json_object_get(guard, "name"));
-    if (name)
+    if (name && span_starts(span_text(name), SPAN("project:")))
+        fprintf(to, "  review of project %s", terminal_escape_single_line(strchr(name, ':') + 1));
+    else if (name)
         fprintf(to, "  guard \"%s\"", terminal_escape_single_line(name));
     else
         fputs("  a guard of keys that you cannot read", to);

@@ -37,7 +37,7 @@ int cli_wait_for_rollout(const struct options *o, long long id, bool exists);
 void cli_print_rollout_changes(const json_t *rollout);
 void cli_print_rollout_waves(const json_t *rollout);
 void cli_print_rollout_event(const json_t *rollout, const json_t *event);
-/* On a terminal, rewords a rollout's state, a wave's name or "units". */
+/* Rewords a rollout's state, a wave's name or "units". */
 const char *cli_rollout_words(const json_t *rollout, const char *text);
 
 /* Posts a change of any size in the way that the user chose, and prints its result. */

@@ -104,6 +104,13 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
     else
         cli_print_change_impact_if_nontrivial(stderr, problem);
     stdout = out;
+    const char *help = json_string_value(json_object_get(problem, "help"));
+    if (help)
+        cli_error(EXIT_DONE, "%s", help);
+    /* The hint for a denial is about root's grants, which a project's members do not need. */
+    if (help && !way[0] && code && strcmp(code, "permission_denied") == 0 &&
+        !json_object_get(problem, "obstacle"))
+        return;
     if (code && option_flag_if_declared(o, "rollout") &&
         space_separated_list_contains("rollout_invalid rollout_reaches_nobody", code))
         cli_error(EXIT_DONE, "leave out --rollout; if a guard requires one, give --now instead");

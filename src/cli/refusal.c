@@ -258,12 +258,9 @@ static bool may_be_placeholder(const struct options *o, enum err e)
            !option_flag(o, "references-as-text");
 }
 
-static const char *find_hint(const struct options *o, enum err e, const char *text)
+static const char *find_hint(const struct options *o, enum err e)
 {
     char verb[64];
-    /* No role would help with a mistyped environment, and the message lists the right ones. */
-    if (e == ERR_PERMISSION_DENIED && strstr(text, "which has no environment"))
-        return "check the name of the environment";
     snprintf(verb, sizeof(verb), "%s/%.*s", o->of->name, verb_name_length(o->verb), o->verb->usage);
     for (size_t i = 0; i < sizeof(verb_hints) / sizeof(*verb_hints); i++)
         if (verb_hints[i].error == e &&
@@ -286,12 +283,11 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
 {
     struct buf b;
     enum err e = find_error(code, text);
-    const char *hint = o->verb ? find_hint(o, e, text) : hints[e];
+    const char *hint = o->verb ? find_hint(o, e) : hints[e];
     /* This error shares the code guard_raw with another, so only its text identifies it. */
     if (strstr(text, "depend on a key that has a lease"))
         hint = "write that key again without a lease";
-    /* The server says "is a developer of shop" if the name is in one of the caller's projects. */
-    if (e == ERR_PERMISSION_DENIED && o->verb && !o->project && !strstr(text, " is a") &&
+    if (e == ERR_PERMISSION_DENIED && o->verb && !o->project &&
         space_separated_list_contains("config flag secret", o->of->name) && isatty(STDERR_FILENO))
         cli_error(EXIT_DONE, "no project is selected; if this name belongs to one, give --project "
                              "or set CONFMAN_PROJECT");

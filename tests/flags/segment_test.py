@@ -81,7 +81,7 @@ class ReviewTest(Case):
 
     def test_a_developer_is_told_to_propose_a_segment(self) -> None:
         refusal = self.cli("segment set testers --users bob -e prod", status=1)
-        self.assertIn("testers in prod needs a draft", refusal)
+        self.assertIn("testers in prod; this needs a draft", refusal)
         self.assertNotIn("switch", refusal)
 
     def test_a_promotion_replaces_a_segment_only_by_name(self) -> None:
@@ -312,8 +312,8 @@ class FileTest(Case):
         self.assertEqual(self.gets("cart", "staging", "ann", "bob", "eve"), [True, True, False])
         self.assertEqual(self.dev.get(f"segments/{base}?environment=staging")["from"], "default")
         file["$evaluators"]["pilots"] = users("eve")
-        self.assertIn("admin", self.cli("flag import - -e staging --force", status=1,
-                                        stdin=json.dumps(file)))
+        self.assertIn("ask root", self.cli("flag import - -e staging --force", status=1,
+                                           stdin=json.dumps(file)))
 
     def test_an_import_changes_no_flag_outside_its_file(self) -> None:
         self.start("dev")

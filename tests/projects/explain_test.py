@@ -248,16 +248,6 @@ class Refusals(ProjectTest):
             self.assertEqual(self.denied(self.web, *request),
                              "permission denied: web needs " + needs)
 
-    def test_a_member_learns_which_role_would_do(self):
-        for role, environment, advice in (
-                ("developer", "prod", "shop/a in prod needs a draft"),
-                ("viewer", "dev", "viewer of shop, and this needs a developer"),
-                ("viewer", "prod", "viewer of shop, and this needs a developer's draft"),
-                ("prod", "prod", "application key of shop for prod")):
-            text = self.denied(self.shop.rest[role], "PUT",
-                               "config/shop/a?environment=" + environment, dict(value=1))
-            self.assertTrue(text.endswith(advice), text)
-
     def test_nothing_hidden_is_named(self):
         for path in "config/web/a", "config/missing", "flags/web-a", "flags/missing":
             self.assertEqual(

@@ -27,7 +27,8 @@ from lib.route_tables import declared_routes, routes_of
 from lib.routes import Selection, label
 from lib.seal import sealed_node
 
-RULE_REFUSES = re.compile("a guard (asks|refuses)|guard_|has 0 of 1 approvals|has no environment")
+RULE_REFUSES = re.compile(
+    "needs a review|a guard refuses|guard_|has 0 of 1 approvals|has no environment")
 ENDS_THE_LOGIN = Selection(rest="LOGOUT.*", vault="TOKEN_REVOKE_SELF")
 # Allowed callers get an error too: the rollout has ended, there is no database, an instance is
 # down, or the flag is a boolean.

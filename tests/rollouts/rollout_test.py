@@ -932,7 +932,7 @@ class CommandTest(Base):
         self.node.cli.must("rollout", "approve", self.number)
         self.until("going", 1, lambda r: r.get("bake_left_ms"))
         out = self.node.cli.expect(0, "rollout", "status", self.number).output
-        self.assertIn("going in wave 1 of 4; 1 of 3 units have it, 1 run it; baking", out)
+        self.assertIn("going in wave 1 of 4; 1 of 3 hosts have it, 1 run it; baking", out)
         self.assertIn("0 (max 0.5)", out)
         self.assertRegex(self.node.cli.on_terminal("rollout", "get", self.number),
                          r"(?s)running in wave 1 of 4; 1 of 3 hosts have it.* 1 host .* all ")

@@ -83,7 +83,7 @@ module.exports = {
     await page.hit("Publish");
     await page.locator("dialog .problem").waitFor();
     const text = await page.getByRole("dialog").innerText();
-    assert.strictEqual(text.match(/A guard asks for approvals/g).length, 1, text);
+    assert.strictEqual(text.match(/This change needs a review/g).length, 1, text);
     assert.strictEqual(text.match(/requires 1 approval/g).length, 1, text);
     assert.doesNotMatch(text, /passes all checks/);
     assert.strictEqual(await page.getByRole("button", { name: "Publish" }).count(), 0);

@@ -30,10 +30,12 @@ const char *cli_rollout_words(const json_t *r, const char *text)
     const json_t *by = json_object_get(r, "by");
     const char *label = json_array_size(by) == 1 ? json_string_value(json_array_get(by, 0)) : NULL;
     size_t used = 0;
-    if (!terminal_stdout_is_tty() || !text[0])
+    if (!text[0])
         return text;
-    if (space_separated_list_contains("going undone", text))
-        return text[0] == 'g' ? "running" : "rolled back";
+    if (strcmp(text, "undone") == 0)
+        return "rolled back";
+    if (strcmp(text, "going") == 0 && terminal_stdout_is_tty())
+        return "running";
     /* A reason may be a user's, so "unit tests" must stay as it is. */
     for (const char *at = text, *end; *at && used < sizeof(plain); at = end) {
         end = at + (*at == ' ' ? 1 : strcspn(at, " "));

@@ -32,11 +32,11 @@ static int advise(struct directory_command *r, bool as_rollout, bool is_denied)
     const char *obstacle = directory_explain_no_way(r, as_rollout);
     const char *demand = as_rollout  ? "A guard requires a rollout"
                          : is_denied ? "You may only propose these changes"
-                                     : "A guard requires approvals";
+                                     : "This needs a review";
     r->forbidden = is_denied && obstacle;
     if (obstacle && !as_rollout)
         return is_denied ? EXIT_DONE
-                         : cli_error(EXIT_REFUSED, "a guard requires approvals, but %s", obstacle);
+                         : cli_error(EXIT_REFUSED, "this needs a review, but %s", obstacle);
     r->advice = obstacle ? arena_format(r->arena, "%s, but %s", demand, obstacle)
                          : arena_format(r->arena, "%s: apply with --%s", demand,
                                         as_rollout ? "rollout" : "draft");

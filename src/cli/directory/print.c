@@ -85,9 +85,16 @@ static void write_difference(struct span before, struct span after, struct buf *
 static void write_guard(const struct jdoc *guard, struct buf *out)
 {
     long long approvals = jdoc_get_uint(guard, "approvals", 0);
-    buf_text(out, jdoc_get(guard, "name") ? ", guard " : ", a guard of keys that you cannot read");
-    if (jdoc_get(guard, "name"))
+    struct span project = jdoc_get_text(guard, "name");
+    if (span_is(span_cut(&project, ':'), "project") && project.len) {
+        buf_text(out, ", review of project ");
+        yaml_write_string(project, out);
+    } else if (jdoc_get(guard, "name")) {
+        buf_text(out, ", guard ");
         yaml_write_string(jdoc_get_text(guard, "name"), out);
+    } else {
+        buf_text(out, ", a guard of keys that you cannot read");
+    }
     if (approvals)
         buf_format(out, " (approvals: %lld)", approvals);
     buf_text(out, jdoc_get_bool(guard, "rollout") ? " (requires a rollout)" : "");

@@ -3,10 +3,12 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "core/account/account.h"
+#include "core/config/change/segments.h"
 #include "core/config/change/share.h"
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
 #include "core/project/plan.h"
+#include "core/project/words.h"
 
 enum project_role_kind config_project_role(const struct config_callbacks *world, struct span user,
                                            struct span project)
@@ -46,13 +48,24 @@ const char *project_explain_draft_denial(const struct change_set *c, enum keys_p
         enum project_role_kind role =
             config_project_role(c->world, SPAN_NONE, project_name_of(name));
         if (role < PROJECT_APPROVER || role == PROJECT_CI)
-            return arena_format(arena,
-                                "permission denied: a %s of project %.*s cannot %s this draft; "
-                                "ask an approver or an owner",
-                                role == PROJECT_CI ? "CI key" : project_role_words[role],
-                                SPAN_ARG(project_name_of(name)), action);
+            return project_denial_text(
+                (struct project_role){ project_name_of(name), role, SPAN_NONE },
+                arena_format(arena, "%s this draft", action), "ask an approver or an owner", arena);
     }
     return NULL;
+}
+
+const char *project_explain_denial(const struct config_callbacks *world, struct span key,
+                                   enum project_role_kind needed, const char *action,
+                                   struct arena *arena)
+{
+    struct project_role role = { .project = project_name_of(change_subject_of(key).name) };
+    role.kind = config_project_role(world, SPAN_NONE, role.project);
+    if (role.kind == PROJECT_ROLE_KINDS || (role.kind >= needed && role.kind <= PROJECT_OWNER))
+        return NULL;
+    return project_denial_text(
+        role, action, arena_format(arena, "this needs %s", project_role_noun(needed, arena)),
+        arena);
 }
 
 bool project_guard_covers_schema(const struct config_callbacks *world, struct span guard,
@@ -210,8 +223,8 @@ static void check_keys(struct reference_check *c, const struct project *p,
             c->error =
                 arena_format(c->arena,
                              "the application's key %.*s cannot read ${%.*s}; copy the value, "
-                             "or have root give %.*s a role that can",
-                             SPAN_ARG(k->name), SPAN_ARG(r->text), SPAN_ARG(k->user));
+                             "or ask its owners to share it",
+                             SPAN_ARG(k->name), SPAN_ARG(r->text));
     }
 }
 

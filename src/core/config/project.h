@@ -13,6 +13,12 @@ enum project_role_kind config_project_role(const struct config_callbacks *world,
 const char *project_explain_draft_denial(const struct change_set *c, enum keys_prefix_id right,
                                          const char *action, struct arena *arena);
 
+/* Words a denial for a key of the project that owns this store key, or for a member whose role is
+ * below `needed`. Returns NULL for anyone else. */
+const char *project_explain_denial(const struct config_callbacks *world, struct span key,
+                                   enum project_role_kind needed, const char *action,
+                                   struct arena *arena);
+
 /* True if the user, or the caller if `user` is empty, has the role "ci" and no other in the project
  * that owns this store key. */
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key);

@@ -250,8 +250,8 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
         return false;
     return report(k, u, true, ERR_PERMISSION_DENIED,
                   arena_format(k->c->scratch,
-                               "leads outside the folders of project %.*s, so it needs the verb "
-                               "reveal on that secret; the project's own secrets are "
+                               "leads outside the folders of project %.*s, to a secret that you "
+                               "may not reveal; the project's own secrets are "
                                "${secret:%.*s/@env/PATH#FIELD}",
                                SPAN_ARG(project), SPAN_ARG(project)));
 }

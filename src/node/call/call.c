@@ -393,7 +393,7 @@ static const struct http_answer *complete_answer(struct call *call, const struct
     call_count_refusal(call, error_of(a));
     call_audit_refusal(call, error_of(a));
     a = call_name_missing_grant(call, a);
-    return call->rest ? note_rest_refusal(call, a) : a;
+    return call->rest ? call_name_helpers(call, note_rest_refusal(call, a)) : a;
 }
 
 void call_answer_http(struct call *call, const struct http_answer *a)

@@ -114,4 +114,5 @@ struct hooks {
     const char *(*explain_denial)(struct node *n, struct span user,
                                   const struct call_resource *needs, size_t n_needs);
     const char *(*explain_rest_denial)(struct call *call);
+    const char *(*explain_rest_help)(struct call *call);
 };

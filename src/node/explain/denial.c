@@ -4,6 +4,7 @@
 #include "api/rest/service/service.h"
 #include "base/text.h"
 #include "core/config/change/segments.h"
+#include "core/project/words.h"
 #include "node/explain/explain.h"
 #include "node/explain/explain_int.h"
 #include "node/registry/registry.h"
@@ -14,7 +15,8 @@ struct denial {
     const struct machine *machine;
     struct arena *arena;
     struct span user;
-    struct span environment; /* that the user has asked about; may be empty */
+    struct span environment;         /* that the user has asked about; may be empty */
+    const struct project_role *role; /* of the user in the project of the request, or NULL */
 };
 
 /* A key or prefix, split into the parts that a grant names. */
@@ -153,55 +155,99 @@ static bool may_propose(const struct denial *d, const struct machine *m, const s
                                          m->kv, DRAFT_PROPOSE, need.key, d->arena) == ERR_OK;
 }
 
-static const char *const role_nouns[PROJECT_ROLE_KINDS] = { "a viewer",    "a developer",
-                                                            "an approver", "an owner",
-                                                            "a CI key",    "an application key" };
-
 /* Names the lowest member role that would do. */
 static const char *advise_role(const struct denial *d, struct span project, const struct target *t,
                                struct call_resource need)
 {
-    for (struct project_role r = { .project = project }; r.kind <= PROJECT_OWNER; r.kind++) {
+    struct project_role r = { .project = project, .kind = PROJECT_VIEWER };
+    for (; r.kind <= PROJECT_OWNER; r.kind++) {
         struct machine *lone =
             explain_open_lone_role(d->machine, d->user, project_role_name(r, d->arena), d->arena);
         bool directly = allows(lone, d->user, need);
         bool suffices = directly || may_propose(d, lone, t, need);
         auth_close(lone->auth);
         if (suffices)
-            return arena_format(d->arena, "this needs %s%s", role_nouns[r.kind],
+            return arena_format(d->arena, "this needs %s%s", project_role_noun(r.kind, d->arena),
                                 directly ? "" : "'s draft");
     }
-    return "no role of the project allows this";
+    return "no role of the project allows this, so ask root";
 }
 
-/* Says nothing to others, who must not learn that the project exists. */
-static const char *advise_member(const struct denial *d, const struct target *t,
-                                 struct call_resource need)
+static const char *describe_action(const struct target *t, enum call_verb verb, struct arena *arena)
+{
+    const char *word = verb == CALL_READ ? "read" : verb == CALL_DELETE ? "delete" : "change";
+    if (is_config_or_flag(t))
+        return arena_format(arena, "%s %s in %.*s", word, name_or(t, "everything", arena),
+                            SPAN_ARG(t->place));
+    if (t->keys == KEYS_SECRET)
+        return arena_format(arena, "%s %s%s", verb == CALL_READ ? "reveal" : word,
+                            t->name.len ? "the secret " : "", name_or(t, "all secrets", arena));
+    if (t->keys == KEYS_SERVICE)
+        return arena_format(arena, "%s %s in the namespace %.*s",
+                            verb == CALL_READ ? "look up" : "register",
+                            name_or(t, "all services", arena), SPAN_ARG(t->place));
+    if (t->keys == KEYS_SCHEMA)
+        return arena_format(arena, "%s the schema of %s", word, name_or(t, "all configs", arena));
+    if (t->keys == KEYS_FLAGSET || t->keys == KEYS_ENV)
+        return arena_format(arena, "%s the %s of environment %.*s", word,
+                            t->keys == KEYS_ENV ? "parent" : "shared flag rules",
+                            SPAN_ARG(t->place));
+    return "do this";
+}
+
+/* Returns NULL unless the target is a config or flag in an environment that the project lacks. */
+static const char *advise_environment(const struct denial *d, struct span project,
+                                      const struct target *t)
+{
+    struct project p;
+    if (!is_config_or_flag(t) || !project_load(d->machine->kv, project, d->arena, &p) ||
+        project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place))
+        return NULL;
+    const char *text =
+        arena_format(d->arena, "the project has no environment %.*s", SPAN_ARG(t->place));
+    for (size_t i = 0; i < p.environments.n; i++)
+        text = arena_format(d->arena, "%s%s %.*s", text, i ? "," : "; it has",
+                            SPAN_ARG(p.environments.items[i]));
+    return text;
+}
+
+static const char *advise(const struct denial *d, struct project_role role, const struct target *t,
+                          struct call_resource need)
+{
+    const char *text = advise_environment(d, role.project, t);
+    if (text)
+        return text;
+    if (may_propose(d, d->machine, t, need))
+        return t->keys == KEYS_FLAG && !t->is_segment
+                   ? "this needs a draft (--draft), but an approver can switch it off without one"
+                   : "this needs a draft (--draft)";
+    if (role.kind == PROJECT_APP && need.verb == CALL_READ &&
+        (is_config_or_flag(t) || t->keys == KEYS_SECRET))
+        return "a key works only in its own environment";
+    return advise_role(d, role.project, t, need);
+}
+
+/* Returns NULL for others, who must not learn that the project exists, and for the configs, flags
+ * and secrets of others, which need an ordinary grant. */
+static const char *explain_to_member(const struct denial *d, const struct target *t,
+                                     struct call_resource need)
 {
     struct project_role role;
-    if (!find_membership(d, t, &role))
-        return "";
-    const char *is = arena_format(d->arena, "; %.*s is %s of %.*s%s%.*s", SPAN_ARG(d->user),
-                                  role_nouns[role.kind], SPAN_ARG(role.project),
-                                  role.environment.len ? " for " : "", SPAN_ARG(role.environment));
-    struct project p;
-    if (is_config_or_flag(t) && project_load(d->machine->kv, role.project, d->arena, &p) &&
-        !project_scope_find(project_scope(d->machine->kv, &p, d->arena), t->place)) {
-        is = arena_format(d->arena, "%s, which has no environment %.*s", is, SPAN_ARG(t->place));
-        for (size_t i = 0; i < p.environments.n; i++)
-            is = arena_format(d->arena, "%s%s %.*s", is, i ? "," : "; it has",
-                              SPAN_ARG(p.environments.items[i]));
-        return is;
+    if (!find_membership(d, t, &role)) {
+        if (!d->role || is_config_or_flag(t) || t->keys == KEYS_SECRET)
+            return NULL;
+        role = *d->role;
     }
-    if (may_propose(d, d->machine, t, need))
-        return arena_format(d->arena, "%s, so changing %.*s in %.*s needs a draft%s", is,
-                            SPAN_ARG(t->name), SPAN_ARG(t->place),
-                            t->keys == KEYS_FLAG && !t->is_segment
-                                ? "; an approver can switch it off without one"
-                                : "");
-    if (role.kind > PROJECT_OWNER)
-        return is;
-    return arena_format(d->arena, "%s, and %s", is, advise_role(d, role.project, t, need));
+    return project_denial_text(role, describe_action(t, need.verb, d->arena),
+                               advise(d, role, t, need), d->arena);
+}
+
+/* A key's user has a name that the team never chose. */
+static const char *name_caller(const struct denial *d)
+{
+    struct project_role role;
+    return project_key_of(d->machine->auth, d->user, &role) ? project_describe_role(role, d->arena)
+                                                            : arena_text(d->arena, d->user);
 }
 
 /* ---- the message ---- */
@@ -242,23 +288,30 @@ static const char *explain_need(const struct denial *d, struct call_resource nee
         if (text)
             return text;
     }
+    const char *text = explain_to_member(d, &t, need);
+    if (text)
+        return text;
     return arena_format(
-        d->arena, "%s: %.*s needs %s%s%s", err_native_text(ERR_PERMISSION_DENIED),
-        SPAN_ARG(d->user), describe(&t, need.verb, d->arena),
+        d->arena, "%s: %s needs %s%s", err_native_text(ERR_PERMISSION_DENIED), name_caller(d),
+        describe(&t, need.verb, d->arena),
         inherited && is_config_or_flag(&t)
             ? arena_format(d->arena, ", which %.*s inherits from", SPAN_ARG(d->environment))
-            : "",
-        advise_member(d, &t, need));
+            : "");
 }
 
 const char *explain_denial(struct node *n, struct span user, const struct call_resource *needs,
                            size_t n_needs)
 {
-    struct denial d = { n, &n->machine, &n->turn, user, target_of(needs[0], &n->turn).place };
+    struct target first = target_of(needs[0], &n->turn);
+    struct denial d = { n, &n->machine, &n->turn, user, first.place, NULL };
+    struct project_role role;
     const char *text = NULL;
     for (size_t i = 0; i < n_needs && !text && auth_who(n->machine.auth, user); i++)
         text = explain_need(&d, needs[i]);
-    return text;
+    if (!text || !find_membership(&d, &first, &role))
+        return text;
+    return arena_format(d.arena, "%s (%s)", text,
+                        project_help_text(n->machine.auth, role, d.arena));
 }
 
 /* ---- what a REST request needs ---- */
@@ -364,17 +417,77 @@ static bool has_stored_keys(const struct rest_call *rest)
            rest->route == ROUTE_CONFLICT;
 }
 
-const char *explain_rest_denial(struct call *call)
+/* Returns an empty span unless the call comes from a known user. */
+static struct span caller_of(const struct call *call)
+{
+    const struct config_callbacks *world = call->rest->world;
+    const struct auth *auth = call->node->machine.auth;
+    struct request who = call_resource_to_request((struct call_resource){ .verb = CALL_USER });
+    bool known = auth_enabled(auth) && world && world->permits(world->context, &who) == ERR_OK &&
+                 auth_who(auth, who.author);
+    return known ? who.author : SPAN_NONE;
+}
+
+/* Returns the name of the config, flag or prefix that the request is about, or an empty span. */
+static struct span name_in_request(const struct rest_call *rest)
+{
+    const struct change_set *c = rest->change;
+    struct change_subject first = change_subject_of(c && c->n ? c->items[0].key : SPAN_NONE);
+    return first.environment.len ? first.name : rest->key.len ? rest->key : rest->prefix;
+}
+
+/* Returns the project in which the user has roles, or an empty span unless there is exactly one. */
+static struct span only_project_of(const struct auth *auth, struct span user)
+{
+    struct auth_names held = auth_roles_of(auth, user);
+    struct span name = SPAN_NONE;
+    struct project_role role;
+    for (size_t i = 0; i < held.n; i++) {
+        if (!project_role_parse(held.items[i], &role))
+            continue;
+        if (name.len && !span_equal(role.project, name))
+            return SPAN_NONE;
+        name = role.project;
+    }
+    return name;
+}
+
+static bool find_caller_role(const struct call *call, struct span user, struct project_role *out)
 {
     const struct rest_call *rest = call->rest;
     const struct machine *m = &call->node->machine;
-    struct request who = call_resource_to_request((struct call_resource){ .verb = CALL_USER });
-    if (!auth_enabled(m->auth) || !rest->world || has_stored_keys(rest) || rest->consent.as_draft ||
-        rest->world->permits(rest->world->context, &who) != ERR_OK ||
-        !auth_who(m->auth, who.author))
+    struct span named = name_in_request(rest);
+    struct span name = rest->secret                        ? rest->secret->name_space
+                       : project_name_of(named).len        ? project_name_of(named)
+                       : project_exists(m->kv, rest->part) ? rest->part
+                       : named.len                         ? SPAN_NONE
+                                                           : only_project_of(m->auth, user);
+    return project_exists(m->kv, name) && project_role_of(m->auth, user, name, out);
+}
+
+const char *explain_rest_help(struct call *call)
+{
+    struct span user = caller_of(call);
+    struct project_role role;
+    return user.len && find_caller_role(call, user, &role)
+               ? project_help_text(call->node->machine.auth, role, &call->node->turn)
+               : NULL;
+}
+
+const char *explain_rest_denial(struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    struct project_role role;
+    struct span user =
+        has_stored_keys(rest) || rest->consent.as_draft ? SPAN_NONE : caller_of(call);
+    if (!user.len)
         return NULL;
-    struct denial d = { call->node, m, &call->node->turn, who.author,
-                        rest->levels ? rest->chain[0] : rest->environment };
+    struct denial d = { call->node,
+                        &call->node->machine,
+                        &call->node->turn,
+                        user,
+                        rest->levels ? rest->chain[0] : rest->environment,
+                        find_caller_role(call, user, &role) ? &role : NULL };
     if (rest->service)
         return explain_service(&d, rest->service);
     if (rest->secret && rest->request.type == REQUEST_RANGE)

@@ -17,3 +17,6 @@ const char *explain_denial(struct node *n, struct span user, const struct call_r
                            size_t n_needs);
 /* The same for a REST request that has been denied. */
 const char *explain_rest_denial(struct call *call);
+/* Tells a member or key of the request's project its role and who can help. Returns NULL for any
+ * other caller. */
+const char *explain_rest_help(struct call *call);

@@ -171,6 +171,7 @@ static const struct hooks hooks = {
     .stream_admit = subscription_check_stream_rate,
     .explain_denial = explain_denial,
     .explain_rest_denial = explain_rest_denial,
+    .explain_rest_help = explain_rest_help,
 };
 
 void server_register_subsystems(struct node *n)

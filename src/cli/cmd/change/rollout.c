@@ -28,7 +28,7 @@ static void print_state(const json_t *r)
 {
     const json_t *clients = json_object_get(r, "clients");
     long long left_s = (jsonr_get_integer(r, "bake_left_ms") + 999) / 1000;
-    fputs(has_state(r, "undone") ? "rolled back" : cli_rollout_words(r, cell(r, "state")), stdout);
+    fputs(cli_rollout_words(r, cell(r, "state")), stdout);
     if (jsonr_get_integer(r, "wave") && !has_state(r, "done"))
         printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
                jsonr_get_integer(r, "wave_count"));
@@ -109,7 +109,8 @@ static void print_status(const json_t *r)
 static void rollout_cells(struct table *t, const json_t *r)
 {
     const json_t *changes = json_object_get(r, "changes"), *first = json_array_get(changes, 0);
-    table_add_cell(t, "%s", cli_rollout_words(r, jsonr_get_string(r, "state")));
+    const char *state = jsonr_get_string(r, "state"); /* A script gets the values of --state. */
+    table_add_cell(t, "%s", terminal_stdout_is_tty() ? cli_rollout_words(r, state) : state);
     table_add_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"),
                    jsonr_get_integer(r, "wave_count"));
     struct buf *keys = table_add_cell_buffer(t);

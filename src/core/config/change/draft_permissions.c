@@ -113,7 +113,7 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
         if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !may_put(c, SPAN_NONE, key))
             return arena_format(arena,
                                 "permission denied: the draft changes a schema, so %s it needs an "
-                                "owner of the project, or the verb admin",
+                                "owner of the project, or the permission admin",
                                 action);
         bool parent = span_starts(key, keys_prefix(KEYS_ENV));
         struct span root = keys_prefix(parent ? KEYS_ENV : KEYS_FLAGSET);

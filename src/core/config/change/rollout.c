@@ -178,9 +178,9 @@ static enum err explain_denial(enum err e, const char *cause, const char **detai
     return e;
 }
 
-enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
-                                   const struct config_callbacks *callbacks, const struct kv *kv,
-                                   struct arena *arena, const char **detail)
+static enum err authorize_command(const struct rollout *r, enum rollout_verb verb,
+                                  const struct config_callbacks *callbacks, const struct kv *kv,
+                                  struct arena *arena, const char **detail)
 {
     struct change_set *c = items_of(r, callbacks, arena);
     /* Choose which guards decide who may run this command. A guard that requires a rollout always
@@ -234,6 +234,22 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
                               "needs the verb approve on the guarded values; write is not enough",
                               detail);
     return ERR_OK;
+}
+
+enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
+                                   const struct config_callbacks *callbacks, const struct kv *kv,
+                                   struct arena *arena, const char **detail)
+{
+    enum err e = authorize_command(r, verb, callbacks, kv, arena, detail);
+    if (e != ERR_PERMISSION_DENIED)
+        return e;
+    struct change_set *c = items_of(r, callbacks, arena);
+    const char *why = project_explain_denial(callbacks, c->items->key,
+                                             r->plan.draft ? PROJECT_APPROVER : PROJECT_DEVELOPER,
+                                             "control this rollout", arena);
+    if (why && !config_user_is_ci_of(callbacks, SPAN_NONE, c->items->key))
+        *detail = why;
+    return e;
 }
 
 /* ---- starting a rollout ---- */

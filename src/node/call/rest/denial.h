@@ -8,3 +8,5 @@ struct http_answer;
 const char *call_explain_denial(struct call *call);
 /* Returns the 403 response `a`, or a copy of it with that message. */
 const struct http_answer *call_name_missing_grant(struct call *call, const struct http_answer *a);
+/* Returns the refusal `a`, or for a project's member or key a copy that names who can help. */
+const struct http_answer *call_name_helpers(struct call *call, const struct http_answer *a);
