@@ -9,6 +9,7 @@ import pytest
 from lib.libconfman import NO, OK, Driver
 from lib.node import Node, confman_bin, free_port, wait_until
 from lib.projects import Team, enable_auth
+from lib.seal import make_key
 
 SECONDS = 60
 PRINTS = ("--", "sh", "-c", 'echo "$LIMIT"; exec sleep 600')
@@ -101,6 +102,16 @@ def test_run_reads_the_variables(node: Node, shop: Team, tmp_path: pathlib.Path)
     assert down.must("run", "--", "printenv", "LIMIT") == "7\n"
     down.expect(3, "run", "--", "true", env=dict(CONFMAN_STRICT_READS="true"))
     down.expect(2, "run", "--", "true", env=dict(CONFMAN_STRICT_READS="perhaps"))
+
+
+def test_run_reads_the_cache_key_variable(node: Node, shop: Team, tmp_path: pathlib.Path) -> None:
+    key, cache = make_key(tmp_path), str(tmp_path / "cache")
+    cli = node.cli.using(token=shop.tokens["prod"], env=dict(CONFMAN_CACHE_KEY_FILE=key))
+    show = ("--", "sh", "-c", 'echo "$CONFMAN_CACHE_KEY_FILE"')
+    assert "needs --cache-file" in cli.expect(2, "run", *show).stderr
+    assert cli.must("run", *show, env=dict(CONFMAN_CACHE_FILE=cache)) == key + "\n"
+    for path in cache, "":
+        assert cli.must("run", "--cache-file", path, *show) == "\n"
 
 
 def test_the_cache_does_not_overrule_a_refusal(node: Node, shop: Team,

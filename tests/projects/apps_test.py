@@ -104,9 +104,10 @@ class ConfigTest(AppTest):
         async def first_view():
             url, key = "ws://%s/v1/subscribe" % self.node.endpoint, "Bearer " + self.key
             async with websockets.connect(url, extra_headers={"Authorization": key}) as socket:
+                self.assertEqual(json.loads(await socket.recv())["project"], "web")
                 await socket.send('{"type":"subscribe","id":1,"key":"web/where","resolve":true}')
                 async for text in socket:
-                    if json.loads(text)["type"] not in ("welcome", "subscribed"):
+                    if json.loads(text)["type"] != "subscribed":
                         return json.loads(text)
         self.assertEqual(asyncio.run(first_view())["configs"][0]["value"], "staging")
 

@@ -131,6 +131,9 @@ static int apply_cache_variables(struct running *r, struct arena *arena)
     /* An SDK in the program must not write the same file. */
     if (inherited && r->cache.path && strcmp(inherited, r->cache.path) == 0)
         setenv("CONFMAN_CACHE_FILE", arena_format(arena, "%s.sdk", inherited), 1);
+    /* An SDK refuses a key without a file. */
+    if (!inherited)
+        unsetenv("CONFMAN_CACHE_KEY_FILE");
     if (!strict || strcasecmp(strict, "false") == 0 || strcmp(strict, "0") == 0)
         return EXIT_DONE;
     if (strcasecmp(strict, "true") != 0 && strcmp(strict, "1") != 0)

@@ -216,12 +216,14 @@ static bool works_in_one_environment(const struct options *o)
 static void apply_sdk_variables(struct options *o)
 {
     bool run = o->of == &run_command, agent = o->of == &agent_command;
+    bool may_cache = run && option_text_or(o, "cache-file", "unset")[0];
     const struct {
         const char *name, *option;
         bool applies;
     } variables[] = {
         { "CONFMAN_ENVIRONMENT", "environment", works_in_one_environment(o) },
         { "CONFMAN_CACHE_FILE", "cache-file", run },
+        { "CONFMAN_CACHE_KEY_FILE", "cache-key-file", may_cache },
         { "CONFMAN_CLIENT", "client", run },
         { "CONFMAN_TOKEN_FILE", "token-file", agent },
         { "CONFMAN_CACERT", "cacert", agent_has_https(o) },

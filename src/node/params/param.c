@@ -137,6 +137,7 @@ static bool has_other_use(const char *suffix)
                                          "TOKEN_FILE",
                                          "ENVIRONMENT",
                                          "CACHE_FILE",
+                                         "CACHE_KEY_FILE",
                                          "CLIENT",
                                          "INSTANCE",
                                          "STRICT_READS",

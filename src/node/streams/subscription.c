@@ -770,8 +770,10 @@ static void start_stream(struct call *call)
         b = push_get_message_buffer(s);
     }
     struct span missing = s->labels.len ? labels_from_registry(s) : SPAN_NONE;
+    struct project_role key;
+    struct span project = call_application_key(call, &key) ? key.project : SPAN_NONE;
     push_encode_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
-                        n->params.websocket_ping_interval_ms, missing, &place, b);
+                        n->params.websocket_ping_interval_ms, missing, project, &place, b);
     push_send_message(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
     /* In a subscription to the deliveries topic, `client` is a filter and not the caller's name. */
     if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES)

@@ -739,7 +739,8 @@ static void places_write(struct jsonw *w, const struct push_reconnect *p)
 }
 
 void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                         struct span labels, const struct push_reconnect *p, struct buf *out)
+                         struct span labels, struct span project, const struct push_reconnect *p,
+                         struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, PUSH_WELCOME, NULL, out);
@@ -753,6 +754,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_bool(&w, "restart", true);
     jsonw_put_bool(&w, "flags", true);
     jsonw_put_text_if_set(&w, "labels", labels);
+    jsonw_put_text_if_set(&w, "project", project);
     places_write(&w, p);
     jsonw_object_end(&w);
 }

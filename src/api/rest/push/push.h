@@ -255,9 +255,10 @@ void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e
                        const char *detail, struct buf *out);
 /* Appends the "welcome" message for a new subscription stream. `stream` is the ID of a server-sent
  * event stream, or NULL for a WebSocket. `labels` are the extra labels that the server found for
- * this client in the service registry. */
+ * this client in the service registry. `project` is that of the client's key, or empty. */
 void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                         struct span labels, const struct push_reconnect *p, struct buf *out);
+                         struct span labels, struct span project, const struct push_reconnect *p,
+                         struct buf *out);
 void push_encode_goodbye(const struct push_reconnect *p, struct buf *out);
 
 /* A cluster member that was queried for /v1/deliveries, and whether it responded. */

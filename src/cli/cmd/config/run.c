@@ -59,7 +59,8 @@ static const struct cli_option opt_cache_file = {
 };
 static const struct cli_option opt_cache_key_file = {
     "cache-key-file", OPTION_TEXT, "FILE",
-    .text = "also cache secrets, encrypted with the 32-byte key in this file"
+    .text = "also cache secrets, encrypted with the 32-byte key in this file "
+            "(CONFMAN_CACHE_KEY_FILE)"
 };
 static const struct cli_option opt_follow_secrets = {
     "follow-secrets", OPTION_FLAG,
