@@ -172,6 +172,11 @@ function standing(d, renew, mustRoll) {
     );
   if (d.state === "failed") return banner("bad", `Publishing failed: ${d.why}`, renew);
   if (d.approvals.blocked) return banner("bad", sentence(d.approvals.blocked), renew);
+  if (d.approvals.missing?.length > 1 || (given.length && d.approvals.missing))
+    return banner(
+      "warn",
+      `It still needs approvals: ${d.approvals.missing.map((x) => x.text).join(", and ")}.`,
+    );
   if (missing > 0)
     return banner(
       "warn",
@@ -381,8 +386,11 @@ function drawDraft(view, d, changed) {
   const ready = given.length >= needed && !d.conflicts?.length && !d.approvals.blocked;
   // The right to approve in the guarded environments is enough, wherever the draft writes.
   const guarded = demanding(d, "approvals");
+  const approvesFor = (project) =>
+    guarded.some((environment) => can("approve", { environment, key: `${project}/` }));
   const reviews =
     able("approve") ||
+    (d.approvals.missing || []).some((x) => x.project && approvesFor(x.project)) ||
     (guarded.length > 0 &&
       guarded.every((x) => canConfigs("approve", x) || canFlags("approve", x)));
   const rolls = !isLarge(d) && canRollOut(d.items || []),

@@ -340,8 +340,7 @@ enum err draft_authorize_review_of_all_keys(const struct change_set *c,
                                             struct span as_user) MUST_CHECK;
 /* Checks that the caller may review the draft. Either of these is enough:
  * - Review permission on all keys that the draft changes.
- * - Read permission on those keys, plus review permission on the guarded values that the changes
- *   affect. */
+ * - Read permission on those keys, plus review permission on the affected values of one guard. */
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena) MUST_CHECK;
 /* Returns a change set with the changes of the draft `d`, and with all other fields copied from

@@ -61,6 +61,21 @@ static void events_write(struct jsonw *w, const struct draft *d, const char *con
     jsonw_array_end(w);
 }
 
+static void missing_write(struct jsonw *w, const struct draft_missing *m, struct arena *arena)
+{
+    jsonw_put_array(w, "missing");
+    for (; m; m = m->next) {
+        jsonw_object(w);
+        jsonw_put_number(w, "count", m->count);
+        jsonw_put_text_if_set(w, "project", m->project);
+        if (m->visible && !m->project.len)
+            jsonw_put_text(w, "guard", m->guard);
+        jsonw_put_string(w, "text", draft_describe_missing(m, arena));
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 static void approvals_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                             const struct draft *d, struct arena *arena)
 {
@@ -72,15 +87,18 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     if (d->batch) /* Its own writes do not outdate its approvals. */
         counted.state = DRAFT_PUBLISHED;
     size_t n = draft_judge_approvals(c, kv, &counted, author_too, given, not_counted, arena);
+    struct draft_tally tally = draft_tally_approvals(c, kv, d, given, n, arena);
+    bool is_open = d->state != DRAFT_PUBLISHED && d->state != DRAFT_REJECTED;
     jsonw_put_object(w, "approvals");
-    jsonw_put_number(w, "needed", g.approvals);
+    jsonw_put_number(w, "needed", tally.needed);
     jsonw_put_bool(w, "author_may_approve", author_too);
     jsonw_put_array(w, "given");
     for (size_t i = 0; i < n; i++)
         jsonw_text(w, given[i]->by);
     jsonw_array_end(w);
-    if (d->state != DRAFT_PUBLISHED && d->state != DRAFT_REJECTED &&
-        !draft_author_may_propose(c, d, &g, kv, arena))
+    if (is_open && tally.missing && (tally.has_several || tally.missing->project.len))
+        missing_write(w, tally.missing, arena);
+    if (is_open && !draft_author_may_propose(c, d, &g, kv, arena))
         jsonw_put_string(w, "blocked", DRAFT_AUTHOR_MESSAGE);
     jsonw_object_end(w);
     events_write(w, d, not_counted);
@@ -299,12 +317,14 @@ static bool changes_project(const struct draft *d, struct span project)
 }
 
 static bool matches_filters(const struct rest_call *call, const struct kv *kv,
-                            const struct draft *d)
+                            const struct draft *d, struct arena *arena)
 {
     const struct draft_request *ask = call->change->draft;
     return (!ask->state.len ||
             span_equal(ask->state, draft_state_name(draft_effective_state(call->world, kv, d)))) &&
-           draft_matches_environment(d, ask->environment) && changes_project(d, ask->project);
+           draft_matches_environment(d, ask->environment) &&
+           (changes_project(d, ask->project) ||
+            draft_needs_review_of_project(call->change, kv, d, ask->project, arena));
 }
 
 /* Writes the drafts among `keys`. Returns true if it has reached the end of the page. */
@@ -346,7 +366,7 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         }
         l->bytes += d.record->value_size;
         l->last = d.id;
-        if (!matches_filters(call, kv, &d))
+        if (!matches_filters(call, kv, &d, &scratch))
             continue;
         jsonw_object(w);
         head_write(w, call, kv, &d, &scratch);

@@ -120,6 +120,10 @@ static void print_draft(const json_t *d)
         printf("approvals: %zu (%lld needed)\n", given, needed);
     else if (needed)
         printf("approvals: %zu of %lld\n", given, needed);
+    json_array_foreach(json_object_get(approvals, "missing"), i, r)
+    {
+        print_template("missing: {text}\n", r);
+    }
     if (text_in(approvals, "blocked")[0])
         printf("it cannot be published: %s\n", text_in(approvals, "blocked"));
     json_array_foreach(reviews, i, r)

@@ -199,8 +199,8 @@ struct draft_required_approvals {
 struct draft_required_approvals draft_required_approvals(const struct change_set *c,
                                                          const struct kv *kv, struct arena *arena);
 /* Stores the draft's valid approvals in `out`, which must hold DRAFT_EVENTS_MAX entries, and
- * returns their number. Each reviewer counts once, and must be allowed to approve changes in the
- * guarded environments. `c` must hold the draft's changes. */
+ * returns their number. Each reviewer counts once, and must be allowed to approve the values of one
+ * of the guards. `c` must hold the draft's changes. */
 size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
                                const struct draft *d, bool include_author,
                                const struct draft_event **out, struct arena *arena);

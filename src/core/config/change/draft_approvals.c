@@ -6,7 +6,9 @@
 #include "core/bearer/bearer.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/change/draft_int.h"
+#include "core/config/change/segments.h"
 #include "core/config/guard/impact.h"
+#include "core/project/project.h"
 #include "core/rollout/rollout.h"
 
 /* ---- users ---- */
@@ -170,9 +172,9 @@ static const char *judge_user(const struct judge *j, struct span user, struct sp
     if (!j->include_author && span_list_contains(j->key_holders.items, j->key_holders.n, user))
         return "whoever created or rotated the key that proposed a draft is one of its authors, "
                "and cannot approve it";
-    if (draft_authorize_review_of_all_keys(&j->demands.keys, as) != ERR_OK)
-        return "an approval counts only from a user who may approve in every guarded environment "
-               "that the draft reaches";
+    if (draft_authorize_review_for_a_guard(&j->demands, as) != ERR_OK)
+        return "an approval counts only from a user who may approve in every environment that one "
+               "of the draft's reviews covers";
     return NULL;
 }
 
@@ -226,6 +228,83 @@ size_t draft_collect_approvals(const struct change_set *c, const struct kv *kv,
 {
     const char *unused[DRAFT_EVENTS_MAX];
     return draft_judge_approvals(c, kv, d, include_author, out, unused, arena);
+}
+
+struct draft_tally draft_tally_approvals(const struct change_set *c, const struct kv *kv,
+                                         const struct draft *d,
+                                         const struct draft_event *const *given, size_t n,
+                                         struct arena *arena)
+{
+    struct guard_requirements demands = find_demands(c, kv, d);
+    struct draft_tally tally = { .needed = demands.approvals };
+    struct draft_missing **last = &tally.missing;
+    int64_t of_projects = 0, of_others = 0;
+    for (const struct guard_review *r = demands.reviews; r; r = r->next) {
+        int64_t lacks = r->approvals;
+        for (size_t i = 0; i < n && lacks; i++)
+            lacks -= draft_authorize_review_of_all_keys(&r->keys, given[i]->by) == ERR_OK;
+        tally.has_several |= r != demands.reviews;
+        if (!lacks)
+            continue;
+        *last = ARENA_NEW(arena, struct draft_missing);
+        **last = (struct draft_missing){ r->project, r->name, r->visible, lacks, NULL };
+        last = &(*last)->next;
+        if (r->project.len)
+            of_projects += lacks;
+        else if (lacks > of_others)
+            of_others = lacks;
+    }
+    if (tally.missing)
+        tally.needed = (int64_t)n + (of_projects > of_others ? of_projects : of_others);
+    return tally;
+}
+
+const char *draft_describe_missing(const struct draft_missing *m, struct arena *arena)
+{
+    long long count = m->count;
+    if (m->project.len)
+        return arena_format(arena, "%lld from an approver or owner of project %.*s", count,
+                            SPAN_ARG(m->project));
+    if (!m->visible)
+        return arena_format(arena, "%lld for a guard of values that you cannot read", count);
+    return arena_format(arena, "%lld for the guard \"%.*s\"", count, SPAN_ARG(m->guard));
+}
+
+const char *draft_describe_tally(const struct draft_tally *tally, size_t given, struct arena *arena)
+{
+    enum { NAMED_MAX = 5 };
+    struct buf b;
+    size_t n = 0;
+    buf_open(&b, arena->alloc);
+    buf_format(&b, "it has %zu of %lld approvals", given, (long long)tally->needed);
+    for (const struct draft_missing *m = tally->missing; m && n <= NAMED_MAX; m = m->next, n++)
+        buf_format(&b, "%s%s", n ? " and " : ", and lacks ",
+                   n < NAMED_MAX ? draft_describe_missing(m, arena) : "more");
+    return arena_take_text(arena, &b);
+}
+
+/* Only a change of what belongs to no project, or is shared, can reach another project. */
+static bool may_reach_other_projects(const struct change_set *c, const struct kv *kv)
+{
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (!project_exists(kv, project_name_of(change_subject_of(x->key).name)))
+            return true;
+    return false;
+}
+
+bool draft_needs_review_of_project(const struct change_set *set, const struct kv *kv,
+                                   const struct draft *d, struct span project, struct arena *arena)
+{
+    if (d->changes->n > TXN_CHANGES_MAX || !kv_get(kv, project_guard_key(project, arena), 0))
+        return false;
+    struct change_set c = draft_stored_changes(set, d, arena);
+    if (!may_reach_other_projects(&c, kv))
+        return false;
+    c.ignores_values |= d->state == DRAFT_PUBLISHED; /* Its values are the stored ones by now. */
+    const struct guard_review *r = guard_find_demands(&c, kv, GUARD_APPROVALS, arena).reviews;
+    while (r && !span_equal(r->project, project))
+        r = r->next;
+    return r != NULL;
 }
 
 const char *draft_why_caller_cannot_approve(const struct change_set *c, const struct kv *kv,

@@ -39,6 +39,34 @@ size_t draft_judge_approvals(const struct change_set *c, const struct kv *kv, co
                              bool include_author, const struct draft_event **out, const char **why,
                              struct arena *arena);
 
+/* Each guard counts its own approvals. One approval counts for every guard whose values its user
+ * may approve. */
+struct draft_tally {
+    /* The total to show, which exceeds the given approvals exactly as long as one is missing. It
+     * assumes that different projects have different approvers. */
+    int64_t needed;
+    bool has_several; /* More than one guard requires approvals. */
+    struct draft_missing {
+        struct span project, guard; /* The project is empty for a guard that is not a project's. */
+        bool visible;               /* The caller may see the guard's name. */
+        int64_t count;
+        struct draft_missing *next;
+    } * missing;
+};
+/* `given` are the n approvals that draft_collect_approvals has found. */
+struct draft_tally draft_tally_approvals(const struct change_set *c, const struct kv *kv,
+                                         const struct draft *d,
+                                         const struct draft_event *const *given, size_t n,
+                                         struct arena *arena);
+/* Returns words such as "1 from an approver or owner of project shop". */
+const char *draft_describe_missing(const struct draft_missing *m, struct arena *arena);
+/* Returns "it has 1 of 2 approvals, and lacks ...". */
+const char *draft_describe_tally(const struct draft_tally *tally, size_t given,
+                                 struct arena *arena);
+/* True if the draft changes something outside the project that its reviewed values refer to. */
+bool draft_needs_review_of_project(const struct change_set *set, const struct kv *kv,
+                                   const struct draft *d, struct span project, struct arena *arena);
+
 /* True if the user had seen a key of the service account that started the rollout. `recorded` are
  * the holders in its plan. */
 bool draft_user_holds_key_of_rollout(const struct config_callbacks *callbacks, const struct kv *kv,

@@ -83,13 +83,29 @@ enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct s
     return ERR_OK;
 }
 
+enum err draft_authorize_review_for_a_guard(const struct guard_requirements *demands,
+                                            struct span as)
+{
+    struct change_set unguarded = { .world = demands->keys.world,
+                                    .n = demands->keys.n - demands->n_guarded_keys };
+    const struct guard_review *r = demands->reviews;
+    while (r && draft_authorize_review_of_all_keys(&r->keys, as) != ERR_OK)
+        r = r->next;
+    if (demands->reviews && !r)
+        return ERR_PERMISSION_DENIED;
+    if (!unguarded.n)
+        return ERR_OK;
+    unguarded.items = demands->keys.items + demands->n_guarded_keys;
+    return draft_authorize_review_of_all_keys(&unguarded, as);
+}
+
 enum err draft_authorize_reviewer(const struct change_set *c, const struct kv *kv,
                                   struct arena *arena)
 {
     if (draft_authorize_review_of_all_keys(c, SPAN_NONE) == ERR_OK)
         return ERR_OK;
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
-    enum err e = draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE);
+    enum err e = draft_authorize_review_for_a_guard(&demands, SPAN_NONE);
     return e == ERR_OK ? draft_authorize_read_of_all_keys(c, SPAN_NONE, arena) : e;
 }
 

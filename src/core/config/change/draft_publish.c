@@ -19,19 +19,16 @@ static void require_publisher(struct change_set *c, struct arena *arena)
 }
 
 static void add_approvals_error(struct change_set *c, const struct draft *d, size_t given,
-                                const struct draft_required_approvals *g, struct arena *arena)
+                                const struct draft_tally *tally, bool author_too,
+                                struct arena *arena)
 {
-    const char *note =
-        g->author_too ? "; reviewers must be allowed to approve in every guarded environment"
-                      : "; reviewers must be allowed to approve in every guarded environment, and "
-                        "nobody who proposed or edited it counts";
+    const char *note = author_too ? "" : "; nobody who proposed or edited it counts";
     for (size_t i = 0; i < d->n_events; i++)
         if (d->events[i].outdated)
             note = "; since it was approved, it has come to reach other guarded values, or a "
                    "value that it refers to or inherits has changed: have it approved again";
     draft_add_error(c, ERR_DRAFT_STATE,
-                    arena_format(arena, "it has %zu of %lld approvals%s", given,
-                                 (long long)g->approvals, note));
+                    arena_format(arena, "%s%s", draft_describe_tally(tally, given, arena), note));
 }
 
 /* If a large draft leaves no room for one compare per approval, one range covers all events. */
@@ -41,7 +38,7 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
 {
     size_t others = c->n + c->n_guards + 2 /* the record and state */ + CONFIG_RULE_COMPARES +
                     FENCE_COMPARES_MIN + 1 /* the flags, for a new parent */;
-    if (others + n <= KV_OPS_MAX) {
+    if (others + n <= KV_OPS_MAX && n <= GUARD_APPROVALS_MAX) {
         for (size_t i = 0; i < n; i++)
             draft_add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)),
                               approvals[i]->stands);
@@ -57,15 +54,17 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
     struct draft_required_approvals g = draft_needed_approvals(c, kv, d);
     size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
+    struct draft_tally tally = draft_tally_approvals(c, kv, d, approvals, given, arena);
     c->consent->approvals = (int64_t)given;
     if (g.over)
         draft_add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
-    else if ((int64_t)given < g.approvals)
-        add_approvals_error(c, d, given, &g, arena);
+    else if (tally.missing)
+        add_approvals_error(c, d, given, &tally, g.author_too, arena);
     else if (!draft_author_may_propose(c, d, &g, kv, arena))
         draft_add_error(c, ERR_DRAFT_STATE, DRAFT_AUTHOR_MESSAGE);
-    require_approvals_unchanged(c, d, kv, approvals,
-                                given < (size_t)g.approvals ? given : (size_t)g.approvals, arena);
+    bool needs_all = tally.has_several || given < (size_t)g.approvals;
+    require_approvals_unchanged(c, d, kv, approvals, needs_all ? given : (size_t)g.approvals,
+                                arena);
 }
 
 static void check_conflicts(struct change_set *c, const struct draft *d, const struct kv *kv,

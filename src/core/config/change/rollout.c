@@ -777,13 +777,20 @@ static const char *check_reached_plans(const struct rollout *r, const struct cha
     return NULL;
 }
 
+static bool is_approved(const struct change_set *c, const struct kv *kv, const struct draft *d,
+                        bool author_too, struct arena *arena)
+{
+    const struct draft_event *given[DRAFT_EVENTS_MAX];
+    size_t n = draft_collect_approvals(c, kv, d, author_too, given, arena);
+    return !draft_tally_approvals(c, kv, d, given, n, arena).missing;
+}
+
 /* Returns an error message if a running rollout no longer satisfies its guards, or NULL. Since its
  * start, a guard may have been added or tightened, or have come to apply through a new reference or
  * parent. The rollout's draft may also have lost approvals. */
 static const char *check_reached_guards(const struct rollout *r, const struct change_set *c,
                                         const struct kv *kv, struct arena *arena)
 {
-    const struct draft_event *given[DRAFT_EVENTS_MAX];
     struct guard_requirements demands = guard_find_demands(c, kv, GUARD_APPROVALS, arena);
     struct draft d;
     if (demands.over)
@@ -791,9 +798,7 @@ static const char *check_reached_guards(const struct rollout *r, const struct ch
     bool found = r->plan.draft && draft_find(kv, r->plan.draft, arena, &d);
     if (found)
         draft_load_events(kv, &d, arena);
-    if (!demands.approvals ||
-        (found && (int64_t)draft_collect_approvals(c, kv, &d, demands.author_too, given, arena) >=
-                      demands.approvals))
+    if (!demands.approvals || (found && is_approved(c, kv, &d, demands.author_too, arena)))
         return check_reached_plans(r, c, kv, arena);
     if (found && draft_mark_outdated_approvals(c, kv, &d, arena))
         return "its draft now reaches other guarded values, or a value that it refers to or "

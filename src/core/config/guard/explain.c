@@ -29,7 +29,7 @@ bool draft_caller_is_valid_approver_of_key(const struct config_callbacks *callba
     struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };
     struct guard_requirements demands = guard_find_demands(&c, kv, GUARD_APPROVALS, arena);
-    return !demands.over && draft_authorize_review_of_all_keys(&demands.keys, SPAN_NONE) == ERR_OK;
+    return !demands.over && draft_authorize_review_for_a_guard(&demands, SPAN_NONE) == ERR_OK;
 }
 
 enum wave_approval rollout_check_caller_may_approve_waves(const struct config_callbacks *callbacks,

@@ -506,9 +506,27 @@ const char *config_find_idle_rule(const struct kv *kv, struct arena *arena)
 
 /* ---- approvals ---- */
 
+static void add_to_review(struct guard_requirements *all, const struct guard_iterator *w,
+                          struct arena *arena)
+{
+    struct guard_review **at = &all->reviews;
+    for (; *at && !span_equal((*at)->name, w->name); at = &(*at)->next)
+        impact_analysis_consume_cpu_budget(w->impact, MATCH_COST);
+    if (!*at) {
+        *at = ARENA_NEW(arena, struct guard_review);
+        (*at)->name = arena_copy(arena, w->name);
+        (*at)->project = arena_copy(arena, w->guard.project);
+        (*at)->approvals = w->guard.approvals;
+        (*at)->keys.world = all->keys.world;
+    }
+    (*at)->visible = (*at)->visible || guard_is_visible_to_caller(w->impact, w);
+    *change_set_add_item(&(*at)->keys, arena) =
+        (struct change){ .key = impact_get_store_key_of_affected_value(w->value, arena) };
+}
+
 /* Adds the demands of one value's guards. Returns true if there are any. */
 static bool add_demands(struct guard_requirements *all, struct guard_iterator *w,
-                        enum guard_requirement_kind demand)
+                        enum guard_requirement_kind demand, struct arena *arena)
 {
     bool any = false;
     while (guard_walk_next(w)) {
@@ -517,6 +535,8 @@ static bool add_demands(struct guard_requirements *all, struct guard_iterator *w
               (demand != GUARD_ROLLOUT && g->approvals > 0);
         if (!g->approvals)
             continue;
+        if (demand == GUARD_APPROVALS)
+            add_to_review(all, w, arena);
         all->author_too = (!all->approvals || all->author_too) && g->author_may_approve;
         all->approvals = g->approvals > all->approvals ? g->approvals : all->approvals;
     }
@@ -537,7 +557,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
                            : NULL;
     for (struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
         struct guard_iterator w = { .impact = m, .value = v, .arena = &scratch };
-        if (add_demands(&all, &w, demand)) {
+        if (add_demands(&all, &w, demand, arena)) {
             all.guarded = true;
             all.indirect = all.indirect || !v->direct;
             *change_set_add_item(&all.keys, arena) =
@@ -548,6 +568,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
         arena_reset(&scratch);
     }
     all.over = m && m->over;
+    all.n_guarded_keys = all.keys.n;
     for (size_t i = 0; i < c->n; i++)
         if (!replaced[i])
             *change_set_add_item(&all.keys, arena) = (struct change){ .key = c->items[i].key };

@@ -314,8 +314,17 @@ bool guard_forbids_new_ancestors(struct impact *m, struct arena *scratch, struct
                                  struct config_error *out);
 
 enum guard_requirement_kind { GUARD_APPROVALS, GUARD_ROLLOUT, GUARD_APPROVALS_OR_ROLLOUT };
-struct guard_requirements {
+/* The approvals that one guard requires of a change. */
+struct guard_review {
+    struct span name;
+    struct span project; /* empty unless it is the guard of a project */
+    bool visible;        /* The caller may see its name. */
     int64_t approvals;
+    struct change_set keys; /* those of guard_requirements.keys that this guard covers */
+    struct guard_review *next;
+};
+struct guard_requirements {
+    int64_t approvals; /* of the strictest guard */
     bool author_too;
     bool over; /* a limit was exceeded, so some guards' requirements may be missing */
     /* True if some affected value has a guard with the kind of requirement that was asked about,
@@ -327,6 +336,8 @@ struct guard_requirements {
      *   inherits a changed config, this is the config's key in "prod".
      * - Each written key that affects no guarded value. */
     struct change_set keys;
+    size_t n_guarded_keys;        /* the number of keys of the first kind, which come first */
+    struct guard_review *reviews; /* only if the demand is GUARD_APPROVALS */
 };
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
                                              enum guard_requirement_kind demand,
@@ -343,6 +354,11 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
                                    struct arena *arena, struct config_error *out);
 
 /* ---- draft_permissions.c ---- */
+
+/* Checks that an approval by as_user (empty for the caller) would count for one of the guards. That
+ * needs review permission on all that this guard covers, and on the keys that no guard covers. */
+enum err draft_authorize_review_for_a_guard(const struct guard_requirements *demands,
+                                            struct span as_user) MUST_CHECK;
 
 /* Returns a message if an action on a draft was denied for lack of the admin permission, and
  * otherwise NULL. That permission is needed in each environment whose parent or shared rules are
