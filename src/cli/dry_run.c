@@ -278,7 +278,7 @@ bool cli_needs_confirmation(const struct options *o)
     return !o->dry_run && !o->yes && isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
 }
 
-static int read_confirmation(void)
+static bool read_yes(void)
 {
     char answer[16] = "";
     fflush(stderr);
@@ -287,9 +287,18 @@ static int read_confirmation(void)
     if (!fgets(answer, sizeof(answer), stdin))
         fputc('\n', stderr);
     answer[strcspn(answer, "\r\n")] = 0;
-    if (strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0)
-        return EXIT_DONE;
-    return cli_error(EXIT_REFUSED, "cancelled; nothing was changed");
+    return strcasecmp(answer, "y") == 0 || strcasecmp(answer, "yes") == 0;
+}
+
+static int read_confirmation(void)
+{
+    return read_yes() ? EXIT_DONE : cli_error(EXIT_REFUSED, "cancelled; nothing was changed");
+}
+
+bool cli_ask(const char *question)
+{
+    fprintf(stderr, "%s [y/N] ", question);
+    return read_yes();
 }
 
 int cli_prompt_confirmation(const struct options *o)

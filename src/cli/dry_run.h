@@ -50,6 +50,8 @@ int dry_run_print(const char *skipped_checks);
  * error. It then calls cli_prompt_confirmation, which returns EXIT_DONE if the user agrees. */
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
+/* Offers a further step. Call it only if cli_needs_confirmation. */
+bool cli_ask(const char *question);
 /* Protects an unrelated file at `path` from being overwritten by mistake. `has_expected_content`
  * examines the file's first bytes. If it returns false, the user is asked to confirm, but only on a
  * terminal (see cli_needs_confirmation). `expected_content` describes the right kind of file for

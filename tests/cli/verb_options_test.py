@@ -82,6 +82,8 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
                                                     "draft", "rollout")),
               *(("project rollback", option) for option in (
                   "from", "seal-key", "share-file", "config-file", "backup-unencrypted")),
+              *(("project member " + verb, option) for verb in ("add", "remove")
+                for option in ("rotate-keys", "grace")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}

@@ -14,7 +14,8 @@ A, B = "shop", "shop-eu"
 OPEN, REVIEWED = "dev", "prod"
 PARENT, UNLISTED = "default", "qa"      # All inherit from PARENT. No project lists UNLISTED.
 APPS = {"app-" + environment: environment for environment in (OPEN, REVIEWED)}
-CALLERS = (*MEMBERS, "ci", *APPS, "stranger")     # The stranger has no role.
+PEOPLE = (*MEMBERS, "auditor")
+CALLERS = (*PEOPLE, "ci", *APPS, "stranger")     # The stranger has no role.
 
 
 class Place(NamedTuple):
@@ -32,7 +33,7 @@ CONFIG_PLACES = [*PLACES, Place(A, PARENT), Place(B, PARENT), Place(A, UNLISTED)
 
 # Who may, in A's open environment and in its reviewed one. Their parent counts as reviewed. "app"
 # is an application key that reads the environment. Nobody has a verb that is missing here.
-READERS = "viewer developer approver owner"
+READERS = "viewer auditor developer approver owner"
 WRITERS, REVIEWERS = "developer approver owner", "approver owner"
 ON_CONFIGS = dict(
     read=(READERS + " ci app",) * 2,
@@ -42,7 +43,7 @@ ON_CONFIGS = dict(
     publish=(WRITERS + " ci", REVIEWERS + " ci"),
     write=(WRITERS + " ci", ""),                # without an approval
     deploy=(WRITERS, ""),                       # write and register an instance, atomically
-    audit=(REVIEWERS,) * 2,                     # ask who can
+    audit=(REVIEWERS + " auditor",) * 2,        # ask who can
     switch_off=(WRITERS + " ci", REVIEWERS))
 TABLE = dict(
     config=ON_CONFIGS, flag=ON_CONFIGS, raw=ON_CONFIGS,
@@ -51,7 +52,8 @@ TABLE = dict(
     service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
     review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas
     schema=dict(write=("owner",) * 2),
-    project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2))
+    project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2,
+                 audit=("owner auditor",) * 2))
 
 
 def may(caller: str, verb: str, kind: str, place: Place) -> bool:
@@ -160,6 +162,9 @@ ACTIONS = [
     *(on_the_project(one) for one in routes.REST if one.path.startswith("/v1/projects/")),
     variant("review", "read", "GUARD", "GET", "/v1/guards/project:{project}", None),
     variant("config", "audit", "WHO_CAN", "GET", "/v1/who-can?verb=read&resource={t}&" + E, None),
+    variant("project", "audit", "AUDIT", "GET", "/v1/audit?project={t}", None),
+    Action(row("rest", "TIMELINE", "GET", "/v1/timeline?project={project}", None, routes.KNOWN),
+           "", ""),
     # The table of roles tells these apart from other requests to the same routes.
     variant("flag", "switch_off", "TXN", "POST", "/v1/txn?" + E,
             dict(changes=[dict(op="switch_off", kind="flag", key="{t}")]), routes.FLAG_PUT),

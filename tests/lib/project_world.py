@@ -14,9 +14,9 @@ from typing import Any, Iterator
 from lib import routes
 from lib.http_client import b64
 from lib.node import Node
-from lib.project_model import (A, APPS, B, CONFIG_KINDS, KINDS, OPEN, PLACES, REVIEWED,
+from lib.project_model import (A, APPS, B, CONFIG_KINDS, KINDS, OPEN, PEOPLE, PLACES, REVIEWED,
                                SEGMENT_SET, UNLISTED, Action, Place)
-from lib.projects import MEMBERS, Team
+from lib.projects import MEMBERS, Team, add_user
 from lib.route_client import GRPC_PROTOCOLS, Answer, Client, GrpcCall, etcd_message, substitute
 from lib.route_setup import create_account, create_resources, create_users, placeholders_in
 from lib.routes import Row
@@ -95,7 +95,9 @@ class World:
         team, other = (Team(self.rest, project, environments=[OPEN, REVIEWED], services=[
             project, *(mark("name", "service", Place(project, e)) for e in (OPEN, REVIEWED))])
             for project in (A, B))
-        self.users = dict({role: team.user(role) for role in MEMBERS}, stranger="person")
+        add_user(self.rest, team.user("auditor"))
+        self.rest.post(team.path + "/members", dict(user=team.user("auditor"), role="auditor"))
+        self.users = dict({role: team.user(role) for role in PEOPLE}, stranger="person")
         for caller, key in dict(APPS, ci="ci").items():
             client.keys[caller], self.users[caller] = team.tokens[key], f"service:{A}--{key}"
         for place in PLACES:
@@ -104,7 +106,7 @@ class World:
         self.root("PUT", "/v1/environments/" + UNLISTED, {})
 
     def log_in(self) -> None:
-        for caller in ("stranger", *MEMBERS):
+        for caller in ("stranger", *PEOPLE):
             self.client.keys[caller] = self.rest.login(self.users[caller])
 
     @contextlib.contextmanager

@@ -92,7 +92,7 @@ def leaks(action: Action, caller: str, words: dict, answer: Answer) -> list[str]
 @pytest.mark.check
 class Matrix(RowSender, unittest.TestCase):
     def setUp(self) -> None:
-        node = sealed_node(args=("--auth-token-ttl", "3600"))
+        node = sealed_node(args=("--auth-token-ttl", "3600", "--audit-log", "audit.log"))
         add_listeners(node)
         self.enterContext(node)
         self.client = self.enterContext(contextlib.closing(Client(node, {})))

@@ -469,7 +469,7 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
     config_for_each_reference(x->value, x->type, arena, visit_reference, &w);
     bool writer = project_of(kv, k.name, arena, &k.project) &&
                   caller_is_member(world, k.project.name) &&
-                  config_project_role(world, SPAN_NONE, k.project.name) != PROJECT_VIEWER;
+                  config_project_role(world, SPAN_NONE, k.project.name) >= PROJECT_DEVELOPER;
     for (const struct secret_use *u = w.uses; u; u = u->next) {
         bool told =
             may_reveal(&k, u) || (writer && span_equal(project_folder(&k, u), w.environment));

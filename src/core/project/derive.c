@@ -117,6 +117,10 @@ static struct auth_permissions derive(const struct kv *kv, bool has_0_5, struct 
     if (!project_role_parse(name, &role) || !project_load(kv, role.project, arena, &p) ||
         (role.kind == PROJECT_APP && !project_has(p.environments, role.environment)))
         return (struct auth_permissions){ NULL, 0 };
+    if (role.kind == PROJECT_AUDITOR && !(has_0_5 && p.has_auditor))
+        return (struct auth_permissions){ NULL, 0 };
+    if (role.kind == PROJECT_AUDITOR) /* What it reads beyond a viewer is not in the store. */
+        role.kind = PROJECT_VIEWER;
     struct deriver d = { .kv = kv, .project = &p, .arena = arena, .has_0_5 = has_0_5 };
     if (role.kind == PROJECT_APP)
         derive_app(&d, role.environment);

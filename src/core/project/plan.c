@@ -293,7 +293,7 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
     require_no_put(&b, keys_prefix(KEYS_PROJECT));
     require_no_put(&b, keys_prefix(KEYS_ENV));
     require_unchanged(&b, SPAN(MOUNT_TABLE_VERSION));
-    put(&b, project_record_key(p->name, arena), encode(project_write_fields, p, arena), KV_JSON);
+    put(&b, project_record_key(p->name, arena), encode(project_write_record, p, arena), KV_JSON);
     struct span guard_key = project_guard_key(p->name, arena),
                 guard = encode(write_guard, p, arena);
     const struct kv_version *stored = kv_get(kv, guard_key, 0);

@@ -54,6 +54,9 @@ struct project {
     /* The environment whose instances register in the service namespace "default". */
     struct span service_environment;
     int64_t approvals; /* that a change in a reviewed environment needs */
+    /* The project has the role auditor. A record of release 0.4 lacks it until the migration, and
+     * for as long as another role has that name. */
+    bool has_auditor;
 };
 
 /* Returns why no project can have this name, or NULL. */
@@ -68,6 +71,8 @@ const char *project_parse_fields(const struct jdoc *object, struct arena *arena,
 const char *project_parse_new(struct span name, const struct jdoc *object, struct arena *arena,
                               struct project *out);
 void project_write_fields(struct jsonw *w, const struct project *p);
+/* Writes the fields of the stored record. */
+void project_write_record(struct jsonw *w, const struct project *p);
 /* Returns false if the record is invalid. *out may point into `name` and `record`. */
 bool project_parse(struct span name, struct span record, struct arena *arena, struct project *out);
 /* Reads a record into the arena. Returns false if there is no such project. */
@@ -109,9 +114,11 @@ struct span project_service_namespace(const struct project *p, struct span envir
 
 /* ---- roles and keys (role.c) ---- */
 
-/* Each of the first four can do all that the one before it can. Only these are given to members. */
+/* Members get the roles up to PROJECT_OWNER. An auditor has a viewer's permissions, and from
+ * PROJECT_DEVELOPER on each role has those of the one before it. */
 enum project_role_kind {
     PROJECT_VIEWER,
+    PROJECT_AUDITOR,
     PROJECT_DEVELOPER,
     PROJECT_APPROVER,
     PROJECT_OWNER,
@@ -140,6 +147,11 @@ bool project_role_of(const struct auth *auth, struct span user, struct span proj
 /* The same, but without the roles that the user has through a group. */
 bool project_own_role_of(const struct auth *auth, struct span user, struct span project,
                          struct project_role *out);
+/* True for the project's owners and auditors, who may read its part of the audit log. */
+bool project_may_audit(const struct kv *kv, const struct auth *auth, struct span user,
+                       struct span project, struct arena *arena);
+/* Gives the project the role auditor, unless the name is taken. Returns true if it is new. */
+bool project_add_auditor(struct project *p, const struct auth *auth, struct arena *arena);
 /* Returns the name of the service account of one of the project's keys. */
 struct span project_key_account(struct span project, struct span key, struct arena *arena);
 /* Returns the project that the name of a key's account starts with, or an empty span. */

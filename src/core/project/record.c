@@ -180,14 +180,22 @@ void project_write_fields(struct jsonw *w, const struct project *p)
     jsonw_put_bool(w, "strict", true);
 }
 
+void project_write_record(struct jsonw *w, const struct project *p)
+{
+    project_write_fields(w, p);
+    jsonw_put_bool_if_set(w, "has_auditor", p->has_auditor);
+}
+
 bool project_parse(struct span name, struct span record, struct arena *arena, struct project *out)
 {
     static const struct span none[1];
     struct jdoc *doc;
     struct jdoc_fault fault;
     *out = (struct project){ .name = name, .review.items = none, .services.items = none };
-    return jdoc_read(record, arena, &doc, &fault) == ERR_OK &&
-           !parse_stored_fields(doc, arena, out) && !project_error(out, arena);
+    if (jdoc_read(record, arena, &doc, &fault) != ERR_OK)
+        return false;
+    out->has_auditor = jdoc_get_bool(doc, "has_auditor");
+    return !parse_stored_fields(doc, arena, out) && !project_error(out, arena);
 }
 
 /* ---- lookups ---- */

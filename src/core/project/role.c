@@ -7,9 +7,9 @@
 _Static_assert(PROJECT_NAME_MAX + 2 + PROJECT_KEY_NAME_MAX <= (int)ACCOUNT_NAME_MAX,
                "a key is a service account");
 
-const char *const project_role_words[PROJECT_ROLE_KINDS] = { "viewer", "developer", "approver",
-                                                             "owner",  "ci",        "app",
-                                                             "public" };
+const char *const project_role_words[PROJECT_ROLE_KINDS] = { "viewer",   "auditor", "developer",
+                                                             "approver", "owner",   "ci",
+                                                             "app",      "public" };
 
 bool project_role_parse(struct span name, struct project_role *out)
 {
@@ -39,6 +39,7 @@ bool project_owns_role(const struct kv *kv, struct span name, struct arena *aren
     struct project_role role;
     struct project p;
     return project_role_parse(name, &role) && project_load(kv, role.project, arena, &p) &&
+           (role.kind != PROJECT_AUDITOR || p.has_auditor) &&
            (role.kind != PROJECT_APP || project_has(p.environments, role.environment));
 }
 
@@ -48,7 +49,8 @@ struct project_names project_roles(const struct project *p, struct arena *arena)
     struct project_role role = { .project = p->name };
     size_t n = 0;
     for (role.kind = PROJECT_VIEWER; role.kind < PROJECT_APP; role.kind++)
-        names[n++] = project_role_name(role, arena);
+        if (role.kind != PROJECT_AUDITOR || p->has_auditor)
+            names[n++] = project_role_name(role, arena);
     for (size_t i = 0; i < p->environments.n; i++) {
         role.environment = p->environments.items[i];
         names[n++] = project_role_name(role, arena);
@@ -88,6 +90,30 @@ bool project_own_role_of(const struct auth *auth, struct span user, struct span 
                          struct project_role *out)
 {
     return find_role(auth, user, project, true, out);
+}
+
+static struct span role_name(struct span project, enum project_role_kind kind, struct arena *arena)
+{
+    return project_role_name((struct project_role){ .project = project, .kind = kind }, arena);
+}
+
+bool project_may_audit(const struct kv *kv, const struct auth *auth, struct span user,
+                       struct span project, struct arena *arena)
+{
+    const struct span roles[] = { role_name(project, PROJECT_OWNER, arena),
+                                  role_name(project, PROJECT_AUDITOR, arena) };
+    for (size_t i = 0; i < sizeof(roles) / sizeof(*roles); i++)
+        if (auth_has_role(auth, user, roles[i]) && project_owns_role(kv, roles[i], arena))
+            return true;
+    return false;
+}
+
+bool project_add_auditor(struct project *p, const struct auth *auth, struct arena *arena)
+{
+    if (p->has_auditor || auth_role_exists(auth, role_name(p->name, PROJECT_AUDITOR, arena)))
+        return false;
+    p->has_auditor = true;
+    return true;
 }
 
 struct span project_key_account(struct span project, struct span key, struct arena *arena)

@@ -233,6 +233,8 @@ static bool is_in_project(const struct timeline_change *c, struct span project)
         return true;
     if (c->row == KEYS_SECRET)
         return span_equal(c->scope, project);
+    if (c->row == KEYS_ACCOUNT)
+        return span_equal(project_of_key_account(c->name), project);
     if (c->row == KEYS_NAMESPACE || c->row == KEYS_PROJECT)
         return span_equal(c->name, project);
     if (c->row == KEYS_GUARD && span_starts(c->name, SPAN(PROJECT_GUARD_PREFIX)))
@@ -580,9 +582,18 @@ bool timeline_scan_step(struct timeline *t, const struct kv *kv,
     return t->source < SOURCES;
 }
 
+/* True if the entry gives or takes the role of a member. A key shows as its service account. */
+static bool changes_member(const struct journal_entry *l, struct span project)
+{
+    struct project_role role;
+    return (l->what == JOURNAL_USER_GRANT || l->what == JOURNAL_USER_REVOKE) &&
+           project_role_parse(l->more, &role) && span_equal(role.project, project) &&
+           !project_is_key_role(l->name, &role);
+}
+
 void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
-    if (t->query->prefix.len || t->query->has_scope || t->query->project.len)
+    if (t->query->prefix.len || t->query->has_scope)
         return;
     /* Identify a journal entry by its revision and its rank among the entries with that revision.
      * Its index in the journal cannot be used, because the index changes when old entries are
@@ -598,6 +609,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
         if (in_time_range(t->query, c.place.at_ms, c.place) &&
             (!t->query->has_by || span_equal(l.who, t->query->by)) &&
             wants_name(t->query, l.name) &&
+            (!t->query->project.len || changes_member(&l, t->query->project)) &&
             wants_kind(t->query, journal_event_object_type_name(l.what)))
             add_change(t, c);
     }

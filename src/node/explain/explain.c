@@ -67,7 +67,9 @@ bool explain_caller_may_ask(const struct call_request *request, enum project_rol
     if (is_root(request))
         return true;
     for (size_t i = 0; i < roles.n; i++)
-        if (project_role_parse(roles.items[i], &role) && role.kind >= least &&
+        if (project_role_parse(roles.items[i], &role) &&
+            (role.kind >= least || role.kind == PROJECT_AUDITOR) &&
+            project_owns_role(n->machine.kv, roles.items[i], &n->turn) &&
             role.kind <= PROJECT_OWNER && project_load(n->machine.kv, role.project, &n->turn, &p) &&
             owns(&p, request->call->rest->can_i, &n->turn))
             return true;
@@ -99,8 +101,8 @@ static void run(struct call_request *request)
 {
     struct call *call = request->call;
     struct can_i_query q = *call->rest->can_i;
-    const char *detail = "only the role root can ask about another user, or a project's owner "
-                         "about what the project owns";
+    const char *detail = "only the role root can ask about another user, or a project's owners "
+                         "and auditors about what the project owns";
     struct http_answer answer;
     /* Refresh what call->rest knows about the node, because the cluster version may have risen
      * while the call waited for the read index. */

@@ -258,8 +258,8 @@ static void run(struct call_request *request)
     const char *detail;
     if (!explain_caller_may_ask(request, PROJECT_APPROVER)) {
         call_refuse_http(call, ERR_PERMISSION_DENIED,
-                         "only the role root can ask who has access, or a project's owners and "
-                         "approvers about what the project owns");
+                         "only the role root can ask who has access, or a project's owners, "
+                         "approvers and auditors about what the project owns");
         return;
     }
     call_prepare_rest(call);

@@ -49,7 +49,10 @@ static const char *plan_next(struct node *n, struct txn *t, struct span *author)
     if (machine_supports(&n->machine, FEATURE_MIGRATED))
         return NULL;
     const struct subsystem *busy = subsystems_migrate(n, t);
-    return busy ? busy->name : migrate_batches(n, t, author) ? "batches" : NULL;
+    return busy                            ? busy->name
+           : migrate_projects(n, t)        ? "projects"
+           : migrate_batches(n, t, author) ? "batches"
+                                           : NULL;
 }
 
 static bool step(struct node *n)

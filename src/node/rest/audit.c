@@ -19,20 +19,18 @@ static void on_search_done(void *context, const struct audit_found *f)
     call_answer_http(call, &a);
 }
 
-static bool owns_project(const struct call *call)
+static bool audits_project(struct call *call)
 {
-    struct project_role role;
-    return call->caller.who &&
-           project_role_of(call->node->machine.auth, principal_name(call->caller.who),
-                           call->rest->audit->project, &role) &&
-           role.kind == PROJECT_OWNER;
+    const struct machine *m = &call->node->machine;
+    return call->caller.who && project_may_audit(m->kv, m->auth, principal_name(call->caller.who),
+                                                 call->rest->audit->project, &call->arena);
 }
 
 void audit_log_run_search(struct call *call, const struct reply *reply)
 {
     struct audit_query *q = call->rest->audit;
-    /* An owner's search is authorized and rate-limited as a read of the project's record. */
-    if (reply->err == ERR_PERMISSION_DENIED && !q->as_owner && owns_project(call)) {
+    /* A member's search is authorized and rate-limited as a read of the project's record. */
+    if (reply->err == ERR_PERMISSION_DENIED && !q->as_owner && audits_project(call)) {
         q->as_owner = true;
         call->rest->request.range =
             (struct kv_range){ .key = project_record_key(q->project, &call->arena) };

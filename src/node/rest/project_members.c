@@ -99,6 +99,41 @@ static enum err check_not_mapped(struct project_call *c, const struct auth_goal 
     return ERR_OK;
 }
 
+static enum err check_role_exists(struct project_call *c)
+{
+    const struct project_request *asked = c->asked;
+    if (asked->role.kind != PROJECT_AUDITOR || c->change.project.has_auditor)
+        return ERR_OK;
+    struct span role = project_role_name(asked->role, c->arena);
+    if (!machine_supports(c->machine, FEATURE_MIGRATED))
+        return ERR_LEVEL;
+    return project_call_fail(
+        c, ERR_PROJECT_CONFLICT,
+        arena_format(c->arena,
+                     "the project has no auditors, because another role was named %.*s before the "
+                     "upgrade; root can delete that role, and then run confman project set %.*s "
+                     "--strict",
+                     SPAN_ARG(role), SPAN_ARG(asked->name)));
+}
+
+/* Notes the roles that the change can take away. A group's members are unknown once it is gone. */
+static void note_former_roles(struct project_call *c)
+{
+    const struct auth *auth = c->machine->auth;
+    struct span user = c->asked->user;
+    struct auth_names users = { &user, 1 };
+    struct project_role role;
+    if (auth_is_group(user))
+        auth_users(auth, c->arena, &users);
+    c->asked->former = ARENA_ARRAY(c->arena, struct project_member, users.n + 1);
+    c->asked->n_former = 0;
+    for (const struct span *u = users.items; u < users.items + users.n; u++)
+        if ((span_equal(*u, user) || auth_has_own_role(auth, *u, user)) &&
+            project_role_of(auth, *u, c->asked->name, &role))
+            c->asked->former[c->asked->n_former++] =
+                (struct project_member){ arena_copy(c->arena, *u), role.kind };
+}
+
 enum err project_change_member(struct project_call *c)
 {
     const struct project_request *asked = c->asked;
@@ -116,8 +151,11 @@ enum err project_change_member(struct project_call *c)
     struct request r = { .type = REQUEST_AUTH_UPDATE,
                          .goal = project_member_goal(c, removes ? NULL : &asked->role) };
     enum err e = project_check_member(c, asked->user);
+    if (e == ERR_OK && !removes)
+        e = check_role_exists(c);
     if (e == ERR_OK)
         e = check_not_mapped(c, r.goal);
+    note_former_roles(c);
     if (e == ERR_OK)
         call_commit(&c->request, &r);
     return e;

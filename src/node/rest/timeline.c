@@ -2,6 +2,7 @@
 #include <stddef.h>
 #include "base/check.h"
 #include "api/rest/change/timeline.h"
+#include "core/project/project.h"
 #include "core/region/outage.h"
 #include "core/region/table/table.h"
 #include "node/rest/rest_int.h"
@@ -14,6 +15,8 @@ enum {
 struct timeline_scan {
     struct call_request request;
     struct timeline *timeline; /* NULL until the scan begins */
+    /* What the caller sees of the query's project without a permission on the keys. */
+    bool is_member, audits;
 };
 
 struct looks {
@@ -24,6 +27,11 @@ struct looks {
 static bool may_read_key(void *context, struct span key)
 {
     const struct timeline_scan *x = context;
+    /* The scan asks only about the keys of the query's project. */
+    if ((x->is_member && span_starts(key, keys_prefix(KEYS_ACCOUNT))) ||
+        (x->audits && span_starts(key, keys_prefix(KEYS_SECRET)) &&
+         !call_policy_hides(x->request.call->node, x->request.user, key)))
+        return true;
     return call_may_access_list_item(&x->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
@@ -45,12 +53,12 @@ static void on_call_ended(struct call_request *request)
 }
 
 /* Sends the timeline. It includes changes to users, roles and the like only if the caller may read
- * the audit log. */
+ * the audit log, or asks for the members of the caller's own project. */
 static void respond(struct timeline_scan *x)
 {
     struct call *call = x->request.call;
     struct http_answer a;
-    if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
+    if (x->is_member || may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_add_journal_entries(x->timeline, call->node->machine.journal);
     const struct regions *regions = call->node->machine.regions;
     call->rest->timeline->undoes_by_time =
@@ -64,11 +72,26 @@ static void respond(struct timeline_scan *x)
     call_answer_http(call, &a);
 }
 
+/* Members can list the project's members and keys, and its auditors see its secrets' names in the
+ * audit log. So they may see the history of these too. */
+static void find_membership(struct timeline_scan *x)
+{
+    struct call *call = x->request.call;
+    const struct machine *m = &call->node->machine;
+    struct span project = call->rest->timeline->project;
+    struct project_role role;
+    x->is_member = project_role_of(m->auth, x->request.user, project, &role) &&
+                   role.kind <= PROJECT_OWNER &&
+                   project_owns_role(m->kv, project_role_name(role, &call->arena), &call->arena);
+    x->audits = project_may_audit(m->kv, m->auth, x->request.user, project, &call->arena);
+}
+
 /* Called twice: to begin the scan, and to respond when the scan is complete. */
 static void run(struct call_request *request)
 {
     struct timeline_scan *x = request->context;
     struct node *n = request->call->node;
+    find_membership(x);
     if (x->timeline) {
         respond(x);
     } else if (replica_is_stalled(n)) {

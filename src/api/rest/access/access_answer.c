@@ -139,6 +139,8 @@ static void summary_write(struct jsonw *w, const struct auth *auth, struct span 
 {
     static const char *const descriptions[PROJECT_ROLE_KINDS] = {
         [PROJECT_VIEWER] = "It reads the project's configs, flags and services.",
+        [PROJECT_AUDITOR] = "It reads what a viewer does, the project's part of the audit log, and "
+                            "who has access.",
         [PROJECT_DEVELOPER] = "It changes the project's data in environments without review, and "
                               "reads and proposes in the others.",
         [PROJECT_APPROVER] = "It changes all of the project's data, subject to review, and "

@@ -93,7 +93,8 @@ static const char *parse_member(struct project_request *r)
     for (r->role.kind = PROJECT_VIEWER; r->role.kind <= PROJECT_OWNER; r->role.kind++)
         if (span_is(word, project_role_words[r->role.kind]))
             return NULL;
-    return "a member's role is viewer, developer, approver or owner; applications and CI get keys";
+    return "a member's role is viewer, auditor, developer, approver or owner; applications "
+           "and CI get keys";
 }
 
 static const char *parse_new_key(struct project_request *r, struct arena *arena)

@@ -16,6 +16,11 @@ enum project_verb {
     PROJECT_KEY_REMOVE,
 };
 
+struct project_member {
+    struct span user;
+    enum project_role_kind kind;
+};
+
 struct project_request {
     enum project_verb verb;
     struct span name;
@@ -26,6 +31,9 @@ struct project_request {
     struct project_role role;      /* of the member or of the new key */
     struct auth_names origins;     /* of a public key */
     struct access_request account; /* the change of the key's service account */
+    /* Set by the node: the users whom a change of a member concerns, with their roles before it. */
+    struct project_member *former;
+    size_t n_former;
 };
 
 /* What a response is built from. */
@@ -66,5 +74,5 @@ void project_answer_put(const struct rest_call *call, const struct project_view 
                         const struct project_change *change, struct arena *arena,
                         struct http_answer *out);
 /* Answers a deletion, or a change of a member or key. */
-void project_answer_done(const struct project_request *r, struct arena *arena,
-                         struct http_answer *out);
+void project_answer_done(const struct project_view *view, const struct project_request *r,
+                         struct arena *arena, struct http_answer *out);

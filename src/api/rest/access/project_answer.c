@@ -79,7 +79,10 @@ static void write_members(struct jsonw *w, const struct project_view *view, stru
     auth_users(auth, arena, &users);
     jsonw_put_array(w, "members");
     for (const struct span *user = users.items; user < users.items + users.n; user++) {
-        if (!project_own_role_of(auth, *user, project, &role) || project_is_key_role(*user, &role))
+        if (!project_own_role_of(auth, *user, project, &role) ||
+            project_is_key_role(*user, &role) ||
+            (role.kind == PROJECT_AUDITOR &&
+             !project_owns_role(view->kv, project_role_name(role, arena), arena)))
             continue;
         jsonw_object(w);
         jsonw_put_text(w, "user", *user);
@@ -192,8 +195,44 @@ void project_answer_put(const struct rest_call *call, const struct project_view 
     http_finish_json_response(w, change->creates && !call->dry_run ? 201 : 200, arena, out);
 }
 
-void project_answer_done(const struct project_request *r, struct arena *arena,
-                         struct http_answer *out)
+static bool has_lost_role(const struct project_view *view, const struct project_request *r,
+                          struct span user)
+{
+    struct project_role now;
+    for (const struct project_member *m = r->former; m < r->former + r->n_former; m++)
+        if (span_equal(m->user, user))
+            return !project_role_of(view->auth, user, r->name, &now) || now.kind < m->kind;
+    return false;
+}
+
+/* Lists the keys with which those who have just lost a role can still act. A public key is no
+ * secret. */
+static void write_seen_keys(struct jsonw *w, const struct project_view *view,
+                            const struct project_request *r, struct arena *arena)
+{
+    size_t n;
+    const struct project_key *keys = project_list_keys(view->kv, view->auth, r->name, arena, &n);
+    jsonw_put_array(w, "seen_keys");
+    for (const struct project_key *k = keys; k < keys + n; k++) {
+        struct auth_names holders = { NULL, 0 }, leavers = { NULL, 0 };
+        if (k->role.kind != PROJECT_PUBLIC && !account_is_disabled(kv_value(k->account), arena))
+            account_add_holders(view->kv, view->journal, k->user, 0, view->now_ms, arena, &holders);
+        for (size_t i = 0; i < holders.n; i++)
+            if (has_lost_role(view, r, holders.items[i]))
+                account_add_holder(&leavers, holders.items[i], arena);
+        if (!leavers.n)
+            continue;
+        jsonw_object(w);
+        jsonw_put_text(w, "name", k->name);
+        write_role(w, &k->role);
+        jsonw_put_texts(w, "seen_by", leavers.items, leavers.n);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
+void project_answer_done(const struct project_view *view, const struct project_request *r,
+                         struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     if (r->verb == PROJECT_MEMBER_SET) {
@@ -212,6 +251,8 @@ void project_answer_done(const struct project_request *r, struct arena *arena,
     } else {
         jsonw_put_bool(w, "deleted", true);
     }
+    if (r->former)
+        write_seen_keys(w, view, r, arena);
     http_finish_json_response(w, r->verb == PROJECT_KEY_ADD ? 201 : 200, arena, out);
     http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

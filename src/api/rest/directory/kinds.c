@@ -170,7 +170,7 @@ static struct span normalize_member(const struct jdoc *value, struct arena *aren
     if (!user.len || project_name_error(project))
         defect->message = "the name must be PROJECT/USER";
     else if (value->type != JDOC_STRING || !is_member_role(value->text))
-        defect->message = "the role must be viewer, developer, approver or owner";
+        defect->message = "the role must be viewer, auditor, developer, approver or owner";
     return jdoc_serialize(value, arena);
 }
 

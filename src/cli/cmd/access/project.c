@@ -5,6 +5,7 @@
 #include "cli/changes.h"
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/access/project_key.h"
+#include "cli/cmd/access/project_leaver.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -193,8 +194,9 @@ static int check_role(const struct options *o, struct cli_request *r)
     (void)r;
     if (option_given(o, "as"))
         return EXIT_DONE;
-    return cli_error(EXIT_USAGE, "project member add: give the role with --as viewer, developer, "
-                                 "approver or owner");
+    return cli_error(EXIT_USAGE,
+                     "project member add: give the role with --as viewer, auditor, developer, "
+                     "approver or owner");
 }
 
 static int run_member(const struct options *o, struct arena *arena)
@@ -204,7 +206,7 @@ static int run_member(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "project member: --issuer needs --group");
     if (option_flag(o, "group"))
         named.args[3] = cli_group_name(o, o->args[3], arena);
-    return request_run(&named, arena);
+    return cli_change_member(&named, arena);
 }
 
 /* ---- confman project ---- */
@@ -239,9 +241,10 @@ static const struct cli_option opt_narrow = {
 static const struct cli_option opt_owner = { "owner", OPTION_TEXT, "USER",
                                              .text = "the first owner" };
 static const struct cli_option opt_as = {
-    "as", OPTION_TEXT, "viewer|developer|approver|owner",
-    .text = "a viewer reads; a developer also writes, or proposes where review is needed; an "
-            "approver also approves; an owner also manages members and keys"
+    "as", OPTION_TEXT, "viewer|auditor|developer|approver|owner",
+    .text = "a viewer reads; an auditor also reads the audit log and who has access; a developer "
+            "writes, or proposes where review is needed; an approver also approves; an owner also "
+            "manages members and keys"
 };
 static const struct cli_option opt_group = {
     "group", OPTION_FLAG,
@@ -298,13 +301,14 @@ static const struct cli_verb project_verbs[] = {
       .risk = "The project gets these values.", .confirms = true },
     { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
       .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",
-      .names = { NAMES_PROJECT, .arg = 2 }, .prepare = check_role, .says = "OK",
+      .names = { NAMES_PROJECT, .arg = 2 }, .prepare = check_role,
       .text = "add a member, or change a member's role",
-      .options = { &opt_as, &opt_group, &opt_group_issuer },
+      .options = { &opt_as, &opt_group, &opt_group_issuer, &opt_rotate_keys, &opt_key_grace },
       .would = "make $3 a member of project $2" },
     { "member remove [PROJECT] USER", VERB_WRITES, run_member, .method = "DELETE",
-      .path = "/v1/projects/$2/members?user=$3", .names = { NAMES_PROJECT, .arg = 2 }, .says = "OK",
-      .text = "remove a member", .options = { &opt_group, &opt_group_issuer },
+      .path = "/v1/projects/$2/members?user=$3", .names = { NAMES_PROJECT, .arg = 2 },
+      .text = "remove a member, and name the keys that the member has seen",
+      .options = { &opt_group, &opt_group_issuer, &opt_rotate_keys, &opt_key_grace },
       .would = "remove $3 from project $2" },
     { "member list [PROJECT]", VERB_READS, run_list_part, .method = "GET",
       .path = "/v1/projects/$2", .names = { NAMES_PROJECT, .arg = 2 }, .print = print_members,

@@ -1,0 +1,86 @@
+/* Names the keys that a removed or demoted member has seen, and rotates them on request. */
+#include "cli/cmd/access/project_leaver.h"
+#include "cli/cmd/cmd.h"
+#include "cli/dry_run.h"
+#include "cli/message.h"
+
+const struct cli_option opt_rotate_keys = {
+    "rotate-keys", OPTION_FLAG,
+    .text = "if the member loses a role, replace the keys that the member has seen, and print the "
+            "new ones"
+};
+
+static void warn_of_key(const struct options *o, const json_t *key)
+{
+    const json_t *first = json_array_get(json_object_get(key, "seen_by"), 0);
+    const char *name = jsonr_get_string(key, "name");
+    cli_error(EXIT_DONE,
+              "warning: %s has seen the key %s, which still works; an owner replaces it with "
+              "confman project key rotate %s %s",
+              terminal_escape_single_line(json_string_value(first)), name, o->args[2], name);
+}
+
+/* A new key is shown only once, so it is printed before the next rotation can fail. */
+static int rotate(const struct options *o, json_t *key, struct arena *arena)
+{
+    struct buf path, body;
+    json_t *made = NULL;
+    buf_open(&path, arena->alloc);
+    buf_open(&body, arena->alloc);
+    buf_format(&path, "/v1/projects/%s/keys?action=rotate", o->args[2]);
+    path_query(&path, "key", jsonr_get_string(key, "name"));
+    buf_format(&body, "{\"grace_s\":%lld}", (long long)option_number(o, "grace"));
+    int status = door_read(o, "POST", &path, buf_all(&body), &made);
+    if (status == EXIT_DONE)
+        json_object_set(key, "key", json_object_get(made, "key"));
+    if (status == EXIT_DONE && !o->json)
+        print_template("{name}\t{key}\n", key);
+    json_decref(made);
+    buf_close(&body);
+    buf_close(&path);
+    return status;
+}
+
+/* A rotation stops the programs that use the key, so --yes does not imply it. */
+static bool wants_rotation(const struct options *o, const json_t *keys)
+{
+    if (option_flag(o, "rotate-keys"))
+        return true;
+    for (size_t i = 0; i < json_array_size(keys); i++)
+        warn_of_key(o, json_array_get(keys, i));
+    return json_array_size(keys) && cli_needs_confirmation(o) &&
+           cli_ask(option_number(o, "grace")
+                       ? "Rotate them now? The old ones work until --grace has passed."
+                       : "Rotate them now? Programs that use the old ones are refused at once.");
+}
+
+int cli_change_member(const struct options *o, struct arena *arena)
+{
+    json_t *answer, *key;
+    size_t i;
+    if (option_given(o, "grace") && !option_flag(o, "rotate-keys") && !cli_needs_confirmation(o))
+        return cli_error(EXIT_USAGE, "project member: --grace needs --rotate-keys");
+    int status = request_read(o, arena, &answer);
+    json_t *keys = json_object_get(answer, "seen_keys");
+    if (status != EXIT_DONE) {
+        json_decref(answer);
+        return status;
+    }
+    if (!o->json)
+        puts("OK");
+    fflush(stdout);
+    bool rotates = wants_rotation(o, keys);
+    json_array_foreach(keys, i, key)
+    {
+        if (rotates && status == EXIT_DONE)
+            status = rotate(o, key, arena);
+        if (status != EXIT_DONE)
+            warn_of_key(o, key);
+    }
+    if (o->json) {
+        door_print(answer, false);
+        putchar('\n');
+    }
+    json_decref(answer);
+    return status;
+}
