@@ -184,6 +184,7 @@ void cli_warn_of_flag_overrides(const struct options *o, const json_t *changes,
 
 void cli_print_warning(const json_t *result)
 {
+    cli_note_emergency(jsonr_get_integer(result, "emergency_draft"));
     if (json_object_get(result, "warning"))
         cli_error(EXIT_DONE, "warning: %s",
                   terminal_escape_single_line(jsonr_get_string(result, "warning")));

@@ -20,6 +20,11 @@ extern const struct cli_option opt_draft, opt_rollout, opt_wait, opt_parts;
 bool cli_verb_has_option(const struct options *o, const struct cli_option *option);
 /* Returns "draft" or "rollout" if the user chose that way, and otherwise NULL. */
 const char *cli_change_way(const struct options *o);
+extern const struct cli_option opt_emergency;
+/* Returns the reason that the user gave with --emergency, or NULL. */
+const char *cli_emergency_reason(const struct options *o);
+/* Says what follows an emergency change with this draft, unless that is 0. */
+void cli_note_emergency(long long draft);
 /* Posts a change in the way of cli_change_way, which must not be NULL, and prints the draft or the
  * rollout. It handles --dry-run, --wait and --output json. */
 int cli_submit_change(const struct options *o, struct buf *path, struct span body);

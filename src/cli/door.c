@@ -3,6 +3,7 @@
 #include <string.h>
 #include "base/format.h"
 #include "base/text.h"
+#include "cli/changes.h"
 #include "cli/client.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -35,6 +36,7 @@ static int request(const struct options *o, const char *method, struct buf *path
 {
     path_query(path, "now",
                option_flag_if_declared(o, "now") && strcmp(method, "GET") != 0 ? "true" : NULL);
+    path_query(path, "emergency", strcmp(method, "GET") != 0 ? cli_emergency_reason(o) : NULL);
     buf_u8(path, 0);
     *c = client_borrow(o);
     return *c ? client_http(*c, method, (const char *)path->data, body, answer) : EXIT_UNREACHABLE;

@@ -118,6 +118,9 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
         cli_print_server_error_hint(o, jsonr_get_string(problem, "obstacle"), detail);
     else if (!cli_print_working_command(o, way))
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
+    if (jsonr_get_bool(problem, "works_in_emergency"))
+        cli_error(EXIT_DONE, "if it cannot wait, add --emergency REASON; a second person then "
+                             "reviews it afterwards");
 }
 
 /* Explains why a server has not understood a request, if it is too old for this program. */

@@ -32,6 +32,7 @@ static const struct shape {
     { ROUTE_ENVIRONMENT, NULL, "name version revision", "name", NULL, NULL, NULL },
     { ROUTE_DRAFT, NULL,
       "id author edit revision updated_at environment change_count state state_by state_at "
+      "emergency "
       "published_revision publish_at why earlier_authors approvals reviews conflicts items warning "
       "truncated reaches reaches_truncated batch changed unchanged added removed warnings plan "
       "missing_secrets key_holders rollout rolled_back rolls_out next_offset follows followed_by "
@@ -46,7 +47,9 @@ static const struct shape {
     { ROUTE_SECRET, "configure", "namespace path current_version created_at_ms versions",
       "created_at_ms", NULL, "namespace", "secret" },
     { ROUTE_SECRETS, "configure", "namespace", "namespace", NULL, "namespace", "secret" },
-    { ROUTE_PROJECT, NULL, "name version reviewed service_namespaces role environment members keys",
+    { ROUTE_PROJECT, NULL,
+      "unreviewed_emergencies "
+      "name version reviewed service_namespaces role environment members keys",
       "version", NULL, NULL, NULL },
     { ROUTE_DATABASE, NULL, "name driver paused", "driver", NULL, NULL, NULL },
     { ROUTE_USER, NULL, "no_password created", "name", NULL, NULL, NULL },

@@ -9,6 +9,12 @@ const struct cli_option opt_draft = { "draft", OPTION_FLAG,
                                       .excludes = "rollout now" };
 const struct cli_option opt_rollout = { "rollout", OPTION_FLAG,
                                         .text = "roll the change out in waves", .excludes = "now" };
+const struct cli_option opt_emergency = {
+    "emergency", OPTION_TEXT, "REASON",
+    .text = "as an approver, skip the project's review and a required rollout; a second person "
+            "reviews the change afterwards. Unless root allows more, only for a rollback",
+    .excludes = "draft rollout"
+};
 const struct cli_option opt_wait = {
     "wait", OPTION_FLAG, .text = "wait until the rollout finishes; exit with 1 if it is rolled back"
 };
@@ -18,6 +24,20 @@ const char *cli_change_way(const struct options *o)
     if (option_flag_if_declared(o, "rollout"))
         return "rollout";
     return cli_verb_has_option(o, &opt_draft) && option_flag(o, "draft") ? "draft" : NULL;
+}
+
+const char *cli_emergency_reason(const struct options *o)
+{
+    return cli_verb_has_option(o, &opt_emergency) ? option_text(o, "emergency") : NULL;
+}
+
+void cli_note_emergency(long long draft)
+{
+    if (draft)
+        cli_error(EXIT_DONE,
+                  "this emergency change stays listed until a second approver reviews it: confman "
+                  "draft approve %lld",
+                  draft);
 }
 
 bool cli_verb_has_option(const struct options *o, const struct cli_option *option)

@@ -81,11 +81,23 @@ static int explain(struct directory_command *r, int status)
     return status;
 }
 
+static void print_direct_part(const struct directory_command *r, const char *start)
+{
+    const struct jdoc *names = directory_plan_list(r->answer, "without_review");
+    for (uint32_t i = 0; i < names->n; i++)
+        printf("%s%.*s", i ? ", " : start, SPAN_ARG(names->items[i].text));
+    if (names->n)
+        printf(", where no draft is needed.\n");
+}
+
 static int explain_failed_write(struct directory_command *r, int status, const char *way)
 {
     const struct jdoc *remaining = directory_plan_list(r->answer, "remaining");
     bool is_uncertain = r->uncertain, is_outdated = r->http_status == 412;
-    bool is_partial = remaining->n || directory_error_is(r, ERR_BATCH_STOPPED);
+    bool is_partial = remaining->n || directory_error_is(r, ERR_BATCH_STOPPED) ||
+                      jdoc_get(r->answer, "without_review");
+    if (!r->options.json)
+        print_direct_part(r, "Applied in ");
     status = explain(r, status);
     for (uint32_t i = 0; i < remaining->n && i < DIRECTORY_ERRORS_MAX; i++)
         cli_error(status, "remains: %s", directory_label_of(&remaining->items[i], r->arena));
@@ -151,10 +163,19 @@ static void print_result(struct directory_command *r, const char *way, long long
                   "note: draft %lld has these changes already, so it keeps its approvals and its "
                   "original commit and change log",
                   id);
+    long long emergency = jdoc_get_uint(r->answer, "emergency_draft", 0);
+    cli_note_emergency(emergency);
+    if (!r->options.json)
+        print_direct_part(r, r->options.dry_run ? "Would apply at once in " : "Applied in ");
     if (r->options.json) {
         buf_open(&b, &cli_heap);
         jsonw_object(&w);
-        jsonw_put_bool(&w, "applied", !r->options.dry_run && !way);
+        jsonw_put_bool(&w, "applied",
+                       !r->options.dry_run && (!way || jdoc_get_bool(r->answer, "applied")));
+        if (jdoc_get(r->answer, "without_review"))
+            jsonw_put_raw(&w, "without_review",
+                          jdoc_serialize(jdoc_get(r->answer, "without_review"), r->arena));
+        jsonw_put_number_if_set(&w, "emergency_draft", emergency);
         if (id)
             jsonw_put_number(&w, way, id);
         directory_write_plan_json(r, true, &w);
@@ -165,7 +186,7 @@ static void print_result(struct directory_command *r, const char *way, long long
     } else if (id) {
         printf("%s %s %lld; see confman %s %s %lld\n", done, way, id, way,
                state.len ? "show" : "status", id);
-    } else if (directory_plan_list(r->plan, "changes")->n) {
+    } else if (!way && directory_plan_list(r->plan, "changes")->n) {
         puts("Applied.");
     }
 }

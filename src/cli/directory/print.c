@@ -148,6 +148,9 @@ static void write_steps(const struct directory_command *r, const char *start, st
 {
     if (option_flag_if_declared(&r->options, "parts"))
         buf_format(out, "%sWhat exceeds one revision is applied in parts.\n", start);
+    else if (jdoc_get(r->answer, "without_review"))
+        buf_format(out, "%sWhat needs no review is one atomic change, and the rest a draft.\n",
+                   start);
     else if (jdoc_get_bool(r->plan, "atomic"))
         buf_format(out, "%sThe changes are applied atomically.\n", start);
     else

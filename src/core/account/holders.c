@@ -34,7 +34,7 @@ static const struct kv_version *first_with_key(const struct kv *kv, const struct
 
 static struct span creator_of(const struct journal *journal, struct span user)
 {
-    for (size_t i = journal_count(journal); i-- > 0;) {
+    for (size_t i = journal ? journal_count(journal) : 0; i-- > 0;) {
         struct journal_entry line = journal_get_entry(journal, i);
         if (line.what == JOURNAL_USER_ADD && span_equal(line.name, user))
             return line.who;

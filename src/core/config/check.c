@@ -4,10 +4,12 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"
+#include "core/config/guard/git.h"
 #include "core/config/guard/links.h"
 #include "core/config/prerequisites.h"
 #include "core/config/change/rollout.h"
 #include "core/config/project.h"
+#include "core/config/restore/emergency.h"
 #include "core/config/variants.h"
 #include "core/flagset/flagset.h"
 #include "core/flagset/segment.h"
@@ -276,7 +278,7 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     if (c->consent->rollout || c->consent->as_draft ||
-        (c->consent->now &&
+        ((c->consent->now || c->consent->emergency) &&
          draft_caller_may_approve_changes_to_key(
              c->callbacks, impact_get_store_key_of_affected_value(v, c->scratch))))
         return;
@@ -293,6 +295,25 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
     add_guard_error(c, w, ERR_GUARD_ROLLOUT, rollout_advice(c, v));
 }
 
+/* A project's review has three forms: after an emergency, in a pull request, or in a draft. */
+static void require_review(struct validator *c, const struct guard_iterator *w)
+{
+    const struct config_write_options *meant = c->consent;
+    const char *why;
+    if (meant->emergency && guard_owns_cause(&w->guard, w->value)) {
+        if (meant->restores && (why = emergency_refusal(w, meant->restores)))
+            add_guard_error(c, w, ERR_EMERGENCY, why);
+    } else if ((why = guard_git_refusal(w, meant->user))) {
+        add_guard_error(c, w, ERR_GIT_ONLY, why);
+    } else if (w->guard.approvals > meant->approvals && !meant->as_draft) {
+        add_guard_error(c, w, ERR_GUARD_APPROVALS,
+                        span_starts(w->value->cause, keys_prefix(KEYS_ENV))
+                            ? "a guard requires approvals: propose it as a draft, with a change of "
+                              "the kind \"environment\""
+                            : err_native_text(ERR_GUARD_APPROVALS));
+    }
+}
+
 static void enforce_guard(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
@@ -304,12 +325,8 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
         add_guard_error(c, w, ERR_GUARD_INVALID, "the value stored under this name is not a guard");
     if (is_new && g->value_bytes_max >= 0 && (int64_t)stored.len > g->value_bytes_max)
         add_guard_error(c, w, ERR_GUARD_SIZE, err_native_text(ERR_GUARD_SIZE));
-    if (g->approvals > c->consent->approvals && !c->consent->as_draft && !c->consent->raw)
-        add_guard_error(c, w, ERR_GUARD_APPROVALS,
-                        span_starts(v->cause, keys_prefix(KEYS_ENV))
-                            ? "a guard requires approvals: propose it as a draft, with a change of "
-                              "the kind \"environment\""
-                            : err_native_text(ERR_GUARD_APPROVALS));
+    if (!c->consent->raw)
+        require_review(c, w);
     if (g->rollout && !c->consent->raw)
         require_rollout(c, w);
     if (v->lost && g->deleted_percent_max >= 0 && !c->consent->confirmed)
@@ -468,7 +485,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
 static bool find_review_guard(struct guard_iterator *w)
 {
     while (guard_walk_next(w))
-        if (w->guard.approvals || w->guard.rollout)
+        if (w->guard.approvals || w->guard.rollout || w->guard.git.governs)
             return true;
     return false;
 }
@@ -794,11 +811,7 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         return true;
     if (!deletes && !config_check_environment_of_put(c, &op->put))
         return false;
-    struct config_error f;
-    /* A draft may propose any schema, because its publisher is checked instead. */
-    if (!c->consent->as_draft &&
-        guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f))
-        add_error(c, ERR_PERMISSION_DENIED, &f);
+    config_check_schema_writer(c, key);
     check_active_rollout(c, op, key);
     config_check_flag_switch(c, op, key);
     /* Run check_variants only if check_prerequisites has passed. An error from check_variants

@@ -48,6 +48,7 @@ bool config_find_schema_after_txn(struct validator *c, struct span name,
                                   const struct kv_version **stored, const struct schema **written);
 void config_free_written_schemas(struct validator *c);
 /* `put` is NULL for a deletion. */
+void config_check_schema_writer(struct validator *c, struct span key);
 void config_validate_guard_write(struct validator *c, struct span key, const struct kv_put *put);
 /* These return false after an error about an unknown environment. */
 bool config_require_environment(struct validator *c, struct span name);

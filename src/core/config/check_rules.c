@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/check_int.h"
+#include "core/config/guard/git.h"
 #include "core/config/project.h"
 
 static struct span written_key(const struct kv_op *op)
@@ -175,4 +176,27 @@ void config_validate_guard_write(struct validator *c, struct span key, const str
         add_error(c, ERR_PROJECT_OBJECT, &f);
     else if (put)
         check_guard_definition(c, put);
+}
+
+/* An owner's emergency needs no pull request, and a CI key publishes what an owner has approved. A
+ * draft may propose any other schema, because its publisher is checked instead. */
+void config_check_schema_writer(struct validator *c, struct span key)
+{
+    const struct config_write_options *meant = c->consent;
+    struct config_error f = { .by = NULL };
+    const char *why;
+    if (!span_starts(key, keys_prefix(KEYS_SCHEMA)))
+        return;
+    struct span name = span_from(key, keys_prefix(KEYS_SCHEMA).len);
+    bool is_ci = config_user_is_ci_of(c->callbacks, SPAN_NONE, key);
+    if (guard_git_governs_schema(c->callbacks, c->kv, name, c->arena, &why)) {
+        if (why && !meant->emergency)
+            add_error(c, ERR_GIT_ONLY, &(struct config_error){ .message = span_text(why) });
+    } else if (!meant->as_draft && !(is_ci && meant->schemas_approved) &&
+               guard_forbids_schema_change(c->callbacks, c->kv, key, c->arena, &f)) {
+        if (is_ci)
+            f.message = SPAN("a CI key changes a schema only by publishing a draft that an owner "
+                             "of the project has approved");
+        add_error(c, ERR_PERMISSION_DENIED, &f);
+    }
 }

@@ -204,8 +204,12 @@ struct config_write_options {
     bool keeps_unchanged;     /* a value is written even if the key already has it */
     /* True for a raw write, whose approvals and rollouts guard_check_raw_write has judged. */
     bool raw;
-    bool overrides;    /* that write passes the guards with the permission "override" */
-    int64_t approvals; /* approvals of the draft being published */
+    bool overrides;        /* that write passes the guards with the permission "override" */
+    int64_t approvals;     /* approvals of the draft being published */
+    bool schemas_approved; /* One of them comes from a user who may change the draft's schemas. */
+    bool emergency;        /* The project's review follows the write (restore/emergency.h). */
+    int64_t restores;      /* the revision that a rollback from the history returns to, or 0 */
+    struct span user;      /* whose write is explained, if that is not the caller */
 };
 
 /* ---- validation errors ---- */
@@ -469,9 +473,11 @@ struct change_set {
     enum { CHANGE_NOW, CHANGE_AS_DRAFT, CHANGE_AS_ROLLOUT } as;
     /* The draft that CHANGE_AS_DRAFT creates or edits, without its title. May be NULL. */
     const struct draft_request *proposal;
-    struct span title; /* the title of that draft; if empty, one is made from `verb` */
-    const char *verb;  /* such as "Roll back"; NULL for a list of changes */
-    bool is_planned;   /* `list` has the final types and flag definitions, which must not change */
+    struct span title;       /* the title of that draft; if empty, one is made from `verb` */
+    const char *verb;        /* such as "Roll back"; NULL for a list of changes */
+    struct span emergency;   /* the reason of an emergency change; otherwise empty */
+    int64_t emergency_draft; /* the draft that records it */
+    bool is_planned; /* `list` has the final types and flag definitions, which must not change */
     /* True if the request allows partial success. The server nevertheless applies all changes or
      * none. The only effect is that the response has a list of unapplied changes, which is always
      * empty. */

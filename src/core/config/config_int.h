@@ -79,6 +79,12 @@ struct guard {
     const struct jdoc *environments; /* array of environment names; NULL for all */
     /* If set, the guard covers what this project owns, instead of what its name says. */
     struct span project;
+    struct guard_git { /* of a project's guard; see guard/git.h */
+        const struct span *environments;
+        size_t n;
+        struct span key, user;
+        bool governs; /* the value that an iterator is at */
+    } git;
 };
 extern const struct guard guard_none;
 

@@ -27,8 +27,11 @@ enum project_role_kind config_project_role(const struct config_callbacks *world,
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key)
 {
     enum reference_kind kind;
-    struct span environment, name;
-    return link_parse_store_key(key, &kind, &environment, &name) &&
+    struct span environment, name = key;
+    bool is_schema = span_starts(key, keys_prefix(KEYS_SCHEMA));
+    if (is_schema)
+        name = span_from(key, keys_prefix(KEYS_SCHEMA).len);
+    return (is_schema || link_parse_store_key(key, &kind, &environment, &name)) &&
            config_project_role(world, user, project_name_of(name)) == PROJECT_CI;
 }
 

@@ -3,7 +3,7 @@
 #include "core/machine/projects.h"
 #include "core/keys/keys.h"
 #include "core/machine/shared.h"
-#include "core/project/project.h"
+#include "core/project/review.h"
 
 /* ---- what an owner may do ---- */
 
@@ -49,13 +49,25 @@ static struct span project_of_key(const struct machine *m, const struct auth_goa
     return is_new ? role.project : SPAN_NONE;
 }
 
+/* An owner who got hold of the key for Git could write without any review. */
+static bool gains_git_key(const struct machine *m, const struct auth_goal *g, struct span project)
+{
+    struct arena arena;
+    if (g->deletes_user || !machine_supports(m, FEATURE_0_5))
+        return false;
+    arena_open(&arena, m->alloc);
+    bool gains = project_is_git_user(m->kv, project, g->user, &arena);
+    arena_close(&arena);
+    return gains;
+}
+
 bool machine_owner_may(const struct machine *m, const struct request *r)
 {
     const struct auth_goal *g = r->goal;
     if (m->level < MACHINE_LEVEL_0_4 || g->role.len || g->exact)
         return false;
     struct span project = r->type == REQUEST_TXN ? project_of_key(m, g) : project_of_member(g);
-    return project.len && is_owner(m, r->author, project);
+    return project.len && is_owner(m, r->author, project) && !gains_git_key(m, g, project);
 }
 
 /* ---- what nobody may do ---- */

@@ -2,6 +2,7 @@
  * (api/rest/access/grant.c), so every protocol already obeys them. */
 #include "core/project/derive.h"
 #include "base/format.h"
+#include "core/project/review.h"
 
 void derive_allow_key(struct deriver *d, enum auth_right right, struct span key)
 {
@@ -96,6 +97,7 @@ static void derive_team(struct deriver *d, enum project_role_kind kind)
     struct project_scope scope = project_scope(d->kv, d->project, d->arena);
     for (size_t i = 0; i < scope.n; i++)
         derive_environment(d, kind, &scope.items[i]);
+    derive_review(d, kind, scope);
     /* The routes of drafts decide by the keys that a draft changes who may see and edit it. */
     enum auth_right drafts = kind == PROJECT_VIEWER ? AUTH_READ : AUTH_READ_WRITE;
     derive_allow_prefix(d, drafts, keys_prefix(KEYS_DRAFT));

@@ -5,6 +5,7 @@
 #include "core/account/account.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
+#include "core/project/review.h"
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
 
@@ -287,6 +288,8 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
         out->detail = find_taken_service(kv, p, arena);
     if (!out->detail)
         out->detail = find_stranded_key(kv, auth, p->name, p, arena);
+    if (!out->detail)
+        out->detail = project_git_key_error(kv, auth, p, arena);
     if (out->detail)
         return ERR_PROJECT_CONFLICT;
     struct builder b = begin(kv, p->name, arena);

@@ -57,6 +57,10 @@ struct project {
     /* The project has the role auditor. A record of release 0.4 lacks it until the migration, and
      * for as long as another role has that name. */
     bool has_auditor;
+    /* These are described in review.h. `git_key` means nothing while `git_review` is empty. */
+    struct project_names git_review;
+    struct span git_key;
+    bool any_emergency; /* An emergency change need not be a rollback. */
 };
 
 /* Returns why no project can have this name, or NULL. */

@@ -2,7 +2,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "core/keys/keys.h"
-#include "core/project/project.h"
+#include "core/project/review.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 
@@ -144,7 +144,7 @@ static const char *parse_stored_fields(const struct jdoc *object, struct arena *
     if (home && home->type != JDOC_STRING)
         return "service_environment must be the name of an environment";
     p->service_environment = home ? home->text : p->service_environment;
-    return NULL;
+    return project_parse_review(object, arena, p);
 }
 
 const char *project_parse_fields(const struct jdoc *object, struct arena *arena, struct project *p)
@@ -178,6 +178,7 @@ void project_write_fields(struct jsonw *w, const struct project *p)
     jsonw_put_texts(w, "services", p->services.items, p->services.n);
     jsonw_put_text(w, "service_environment", p->service_environment);
     jsonw_put_bool(w, "strict", true);
+    project_write_review(w, p);
 }
 
 void project_write_record(struct jsonw *w, const struct project *p)

@@ -113,6 +113,7 @@ static void undo_write(const struct undoing *x, const struct kv_version *v)
     }
     if (!is_of_one_event(x, v))
         return;
+    x->c->consent->restores = v->mod_revision - 1;
     (void)kv_versions(x->kv, key, v->mod_revision - 1, &was, 1);
     was = was && !was->tombstone ? was : NULL;
     const struct kv_version *is = kv_get(x->kv, key, 0);

@@ -311,6 +311,9 @@ static const char *change_action(struct action *a, const struct rest_call *rest)
     /* The first secret of a namespace is preceded by the write of its encryption key. */
     a->step = c && span_starts(a->other, keys_prefix(KEYS_SEAL));
     const char *id = NULL;
+    a->emergency = c ? c->emergency : SPAN_NONE;
+    if (a->emergency.len) /* The action is the change itself, and its draft only records it. */
+        return NULL;
     if (c && c->draft && c->draft->id)
         a->draft = c->draft->id;
     if (a->rollout || (rest && rest->rollout))

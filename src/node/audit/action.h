@@ -20,6 +20,7 @@ struct action {
     struct span unlisted[2]; /* the lowest and the highest name that `names` has no room for */
     struct span actor, tail; /* the subject and the end of the sentence */
     int64_t draft, rollout;
+    struct span emergency;          /* the reason of an emergency change */
     struct span author, *approvers; /* of the draft */
     size_t n_approvers;
     bool step; /* The record is a part of an action that has another record. */

@@ -185,6 +185,7 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
         put_objects(b, a, noun, object);
     }
     put_text(b, a->tail, AUDIT_KEY_BYTES_MAX, "\\");
+    put_after(b, " in an emergency: ", a->emergency);
     put_after(b, ", proposed by ", a->author);
     for (size_t i = 0; i < a->n_approvers; i++)
         put_after(b, i ? " and " : ", approved by ", a->approvers[i]);
@@ -211,6 +212,7 @@ void summary_set(struct summary *s, const struct action *a)
         buf_format(b, ",\"draft\":%lld", (long long)a->draft);
     if (a->rollout)
         buf_format(b, ",\"rollout\":%lld", (long long)a->rollout);
+    put_field(b, ",\"emergency\":\"", a->emergency);
     put_field(b, ",\"author\":\"", a->author);
     put_list(b, ",\"approvers\":[\"", a->approvers, a->n_approvers);
     s->actor_at = b->len;

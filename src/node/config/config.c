@@ -107,6 +107,8 @@ static void measure(struct node *n, struct gauges *g)
     struct schemas_stats schemas;
     schemas_stats(c->schemas, &schemas);
     g->flag_overrides = (double)rollout_get_active_rollouts(c->rollouts)->n_overrides;
+    g->emergencies_unreviewed = (double)kv_count(n->machine.kv, keys_prefix(KEYS_EMERGENCY),
+                                                 keys_prefix_end(KEYS_EMERGENCY));
     g->flag_sets = (double)flagsets_count(c->flags);
     g->flag_cache_bytes = (double)c->flag_alloc.used;
     g->schemas_compiled = (double)schemas.n;

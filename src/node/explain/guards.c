@@ -11,6 +11,8 @@ static const char *remedy_for(enum err e)
     if (e == ERR_GUARD_ROLLOUT)
         return "roll the change out (see confman help rollout), or have a user with the verb "
                "approve make it with --now";
+    if (e == ERR_GIT_ONLY)
+        return "change the files in Git, and open a pull request";
     if (e == ERR_GUARD_RAW)
         return "use confman config or confman flag instead of a raw write; in an emergency, root "
                "can grant the verb override in the guarded environments";
@@ -81,7 +83,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
 
 static void check_change(struct can_i_evaluation *x, struct kv_op op, int64_t approvals)
 {
-    struct config_write_options options = { .approvals = approvals };
+    struct config_write_options options = { .approvals = approvals, .user = x->query->user };
     struct config_errors errors = { 0 };
     enum err e =
         config_check_guards(x->caller, &options, x->node->machine.kv, op, x->arena, &errors);

@@ -18,6 +18,10 @@ enum {
     RECORD_OPS_MAX = 3,      /* that go into the revision of the change */
 };
 
+/* The parts of a change that is split: its dry run as one draft, the write of what needs no review,
+ * and the draft of the rest. A change that is not split has only the last. */
+enum part { PART_UNKNOWN, PART_CHECKED, PART_DIRECT, PART_REST };
+
 enum stage { PARSING, COMPARING, CHECKING, CHANGING, STEPPING, RECORDING, ANSWERING };
 
 struct apply {
@@ -47,6 +51,9 @@ struct apply {
     struct kv_txn record; /* empty until it is planned */
     size_t at;            /* the next step */
     bool has_written, is_wide;
+    enum part part;
+    struct directory_split split;
+    int64_t emergency_draft;
     int64_t id, revision;       /* of the draft or rollout, and of the change */
     struct http_answer refusal; /* of the change or a step; its status is 0 if there is none */
 };
@@ -93,6 +100,9 @@ static void write_outcome(struct jsonw *w, struct apply *x)
     jsonw_put_bool_if_set(w, "recorded", d->is_recorded);
     directory_write_plan(w, d);
     jsonw_object_end(w);
+    jsonw_put_number_if_set(w, "emergency_draft", x->emergency_draft);
+    if (x->part == PART_REST)
+        jsonw_put_texts_if_set(w, "without_review", x->split.environments, x->split.n_environments);
     if (x->stage != STEPPING || !x->has_written)
         return;
     jsonw_put_array(w, "remaining");
@@ -151,7 +161,7 @@ static void answer(struct apply *x)
     struct jsonw *w = http_begin_json_response(&x->call->arena);
     struct http_answer a;
     if (x->body) {
-        jsonw_put_bool(w, "applied", !asked->dry_run && !asked->as);
+        jsonw_put_bool(w, "applied", !asked->dry_run && (!asked->as || (x->revision && !x->id)));
         jsonw_put_number_if_set(w, "revision", x->revision);
         jsonw_put_number_if_set(w, asked->as == CHANGE_AS_DRAFT ? "draft" : "rollout", x->id);
         jsonw_put_string_if_set(w, "draft_state", x->draft_state);
@@ -218,6 +228,7 @@ static bool restart(struct apply *x)
     x->record = (struct kv_txn){ 0 };
     x->refusal.status = 0;
     x->at = 0;
+    x->part = PART_UNKNOWN;
     x->stage = COMPARING;
     if (call_may_retry(x->call, ++x->restarts, &x->restarting_since_ms))
         call_yield(&x->request);
@@ -298,12 +309,30 @@ static bool compare(struct apply *x)
 
 /* ---- requests to other routes ---- */
 
+/* Moves on to the next part of a split change. `revision` is that of a written part, or 0. */
+static void end_part(struct apply *x, int64_t revision)
+{
+    if (x->part++ == PART_CHECKED) {
+        x->d.writes = x->split.direct;
+        return;
+    }
+    directory_keep_rest(&x->d, &x->split, revision);
+    x->is_wide = false;
+    x->has_written |= revision > 0;
+    x->revision = revision;
+}
+
 static void note_change(struct apply *x, const struct jdoc *result)
 {
     bool is_proposed = x->rest->apply->change.as != CHANGE_NOW;
     struct span warning = jdoc_get_text(result, "warning");
-    if (warning.len)
+    if (warning.len && x->part != PART_CHECKED)
         directory_warn(&x->d, "%.*s", SPAN_ARG(warning));
+    if (x->part != PART_REST) {
+        end_part(x, x->set.dry_run ? 0 : jdoc_get_uint(result, "revision", 0));
+        return;
+    }
+    x->emergency_draft = jdoc_get_uint(result, "emergency_draft", 0);
     x->stage = is_dry_run(x) ? ANSWERING : STEPPING;
     if (is_dry_run(x))
         return;
@@ -433,18 +462,43 @@ static bool prepare_draft(struct apply *x)
     return !is_current;
 }
 
+/* True if the record is yet to be planned, and can go into the revision of the change. */
+static bool wants_record(const struct apply *x)
+{
+    const struct change_set *asked = &x->rest->apply->change;
+    return !asked->as && !asked->dry_run && !asked->in_parts && x->d.record.is_stamped &&
+           !x->record.n_compares;
+}
+
+/* Returns the options of the part that is next. */
+static struct change_set choose_part(struct apply *x)
+{
+    struct change_set c = x->rest->apply->change;
+    if (x->part == PART_UNKNOWN)
+        x->part = directory_split(&x->d, &x->split) ? PART_CHECKED : PART_REST;
+    if (x->part == PART_CHECKED)
+        c.dry_run = true;
+    if (x->part == PART_DIRECT) {
+        c.as = CHANGE_NOW;
+        c.title = SPAN_NONE;
+    }
+    return c;
+}
+
 static bool change(struct apply *x)
 {
     struct call *call = x->call;
     struct directory *d = &x->d;
     struct change_set *c = &x->set;
     const char *unused;
-    *c = x->rest->apply->change;
-    if ((c->as == CHANGE_AS_DRAFT && !c->dry_run && !prepare_draft(x)) || !d->writes.n) {
+    *c = choose_part(x);
+    bool is_checked = c->dry_run && x->part == PART_REST && x->split.n_environments;
+    if ((c->as == CHANGE_AS_DRAFT && !c->dry_run && !prepare_draft(x)) || !d->writes.n ||
+        is_checked) {
         x->stage = c->dry_run ? ANSWERING : STEPPING;
         return true;
     }
-    if (!c->as && !c->dry_run && !c->in_parts && d->record.is_stamped && !x->record.n_compares) {
+    if (wants_record(x)) {
         d->record.newest_revision = INT64_MAX;
         if (plan_record(x, &unused) != ERR_OK)
             x->record.n_success = 0;
@@ -511,13 +565,19 @@ static bool handle_refusal(struct apply *x)
 {
     bool is_conflict = x->stage == CHANGING && !x->set.earlier.changed &&
                        (x->refusal.status == 409 || x->refusal.status == 412);
-    if (is_conflict && directory_is_outdated(&x->d))
+    if (is_conflict && !x->has_written && directory_is_outdated(&x->d))
         return restart(x);
-    if (!needs_large_change(x)) {
+    if (needs_large_change(x)) {
+        x->is_wide = true;
+    } else if (x->stage == CHANGING && x->part == PART_DIRECT && x->refusal.status < 500 &&
+               x->refusal.status != 429) {
+        directory_join(&x->d, &x->split);
+        x->part = PART_REST;
+        x->is_wide = false;
+    } else {
         relay_refusal(x);
         return false;
     }
-    x->is_wide = true;
     x->refusal.status = 0;
     return true;
 }
@@ -554,7 +614,8 @@ static void recorded(struct call_request *request, const struct reply *reply)
 static void refused(struct call_request *request, enum err e)
 {
     struct apply *x = request->context;
-    if (x->stage == STEPPING && x->at < x->d.steps.n && x->has_written) {
+    if (x->has_written &&
+        (x->stage == CHANGING || (x->stage == STEPPING && x->at < x->d.steps.n))) {
         if (!x->refusal.status)
             http_build_error(e, NULL, &x->call->arena, &x->refusal);
         relay_refusal(x);

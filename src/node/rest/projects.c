@@ -59,6 +59,8 @@ static enum err merge_fields(struct project_call *c)
         return project_call_fail(c, ERR_PROJECT_INVALID, why);
     if (machine_supports(c->machine, FEATURE_0_5)) /* A new project needs the name of each role. */
         p->has_auditor |= c->change.creates || project_add_auditor(p, c->machine->auth, c->arena);
+    if ((p->git_review.n || p->any_emergency) && !machine_supports(c->machine, FEATURE_0_5))
+        return ERR_LEVEL;
     if (!c->change.creates)
         return ERR_OK;
     struct project_adoption *a = &c->change.adopted;
@@ -192,6 +194,8 @@ static void run(struct call_request *request)
     c->change.creates = !project_load(c->machine->kv, c->asked->name, c->arena, &c->change.project);
     enum err e = ERR_PROJECT_NOT_FOUND;
     if (!c->change.creates || verb == PROJECT_LIST || verb == PROJECT_PUT)
+        e = verb >= PROJECT_KEY_ADD ? project_check_git_key(c) : ERR_OK;
+    if (e == ERR_OK)
         e = verbs[verb](c);
     if (e != ERR_OK)
         call_refuse(request, e);

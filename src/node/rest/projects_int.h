@@ -33,3 +33,8 @@ enum err project_change_member(struct project_call *c) MUST_CHECK;
 /* ---- project_keys.c ---- */
 
 enum err project_change_key(struct project_call *c) MUST_CHECK;
+
+/* ---- project_review.c ---- */
+
+/* Refuses a change of the key for Git by anyone but root. The state machine checks that again. */
+enum err project_check_git_key(struct project_call *c) MUST_CHECK;

@@ -177,7 +177,8 @@ enum err rest_parse_project_request(const struct http_request *http, struct aren
                                     struct rest_call *c, const char **detail)
 {
     static const char record[] =
-        "environments, review, approvals, services, service_environment, strict, owner";
+        "environments, review, approvals, services, service_environment, strict, emergencies, "
+        "git_review, git_key, owner";
     static const char *const bodies[PROJECT_KEY_REMOVE + 1] = {
         [PROJECT_PUT] = record,
         [PROJECT_MEMBER_SET] = "user, role",

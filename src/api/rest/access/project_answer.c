@@ -1,6 +1,7 @@
 /* Encodes the responses about projects, their members and their keys. */
 #include "api/rest/access/project.h"
 #include "api/rest/rest_int.h"
+#include "core/config/restore/emergency.h"
 
 static void write_role(struct jsonw *w, const struct project_role *role)
 {
@@ -22,6 +23,7 @@ static void write_project(struct jsonw *w, const struct project_view *view, cons
     jsonw_put_text(w, "name", p->name);
     project_write_fields(w, p);
     jsonw_put_number(w, "version", version_of(view, p->name, arena));
+    emergency_write_unreviewed(w, view->kv, p->name, arena);
     jsonw_put_array(w, "reviewed");
     for (size_t i = 0; i < scope.n; i++)
         if (scope.items[i].reviewed)

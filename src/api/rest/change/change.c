@@ -76,6 +76,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
         jsonw_put_text(w, "plan", change_set_digest_text(c, arena));
     jsonw_put_bool_if_set(w, "parts", c->earlier.changed || c->n_left);
     jsonw_put_text_if_set(w, "change_log", c->log);
+    jsonw_put_number_if_set(w, "emergency_draft", c->dry_run ? 0 : c->emergency_draft);
 }
 
 void change_write_notes(struct jsonw *w, const struct change_set *c, const char *text)
@@ -333,6 +334,9 @@ static void plan(struct rest_call *call, const struct kv *kv, struct arena *aren
         convert(call, kv, arena, out, writes);
         return;
     }
+    c->emergency_draft = 0;
+    if (o.kind == OUTCOME_WRITES && c->emergency.len && !emergency_prepare(c, kv, arena, out))
+        return;
     *writes = o.kind == OUTCOME_WRITES;
     if (!*writes) {
         rest_respond_unwritten_change(call, &o, kv, arena, out);
@@ -352,6 +356,7 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
     c->world = call->world;
     c->consent = &call->consent;
     c->now_ms = call->now_ms;
+    emergency_begin(call, arena);
     if (!c->is_planned) /* Otherwise the warnings come from an earlier plan. */
         change_set_clear_warnings(c);
     if (c->draft && c->draft->verb == DRAFT_GET) {

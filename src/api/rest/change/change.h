@@ -190,3 +190,18 @@ enum err change_dry_run_read(struct rest_call *call, struct span value,
 /* Empties c->environment unless the query names one. A stored draft has its own. */
 enum err change_clear_implicit_environment(const struct http_request *http, struct change_set *c,
                                            struct arena *arena);
+
+/* ---- emergency.c ---- */
+
+enum err emergency_read_reason(struct change_set *c, struct span value,
+                               const char **detail) MUST_CHECK;
+/* Returns why the request's other options do not fit an emergency, or NULL. */
+const char *emergency_check_way(const struct change_set *c);
+/* Adjusts the request before it is planned, if it is an emergency. */
+void emergency_begin(struct rest_call *call, struct arena *arena);
+/* Checks the planned emergency, and adds its record to c->txn. Returns false if it is refused. */
+bool emergency_prepare(struct change_set *c, const struct kv *kv, struct arena *arena,
+                       struct http_answer *refusal);
+/* True if the caller could repeat the refused rollback `c` as an emergency. */
+bool emergency_would_work(const struct rest_call *call, const struct change_set *c,
+                          const struct kv *kv, struct arena *arena);

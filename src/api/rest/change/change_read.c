@@ -100,8 +100,9 @@ static enum err parse_state_filter(struct asking *a, struct span value)
     for (enum draft_state s = DRAFT_OPEN; s <= DRAFT_FAILED; s++)
         if (span_equal(value, draft_state_name(s)))
             return ERR_OK;
-    *a->detail = "state must be open, scheduled, rolling, published, rejected or failed";
-    return value.len ? ERR_BAD_REQUEST : ERR_OK;
+    *a->detail =
+        "state must be open, scheduled, rolling, published, rejected, failed or unreviewed";
+    return value.len && !span_is(value, "unreviewed") ? ERR_BAD_REQUEST : ERR_OK;
 }
 
 static enum err take_of_list(struct asking *a, struct span name, struct span value)
@@ -159,7 +160,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail =
         "unknown query parameter; known are environment, dry_run, confirm and force; for a "
-        "change also as, title, if_plan and parts, and for a draft revision and offset";
+        "change also as, title, if_plan, parts and emergency, and for a draft revision and offset";
     return ERR_BAD_REQUEST;
 }
 

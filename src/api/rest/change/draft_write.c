@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/config/restore/emergency.h"
 #include "core/project/project.h"
 
 /* What a list has of it too. */
@@ -21,6 +22,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_put_number(w, "change_count", d->changes->n);
     enum draft_state state = draft_effective_state(call->world, kv, d);
     jsonw_put_text(w, "state", draft_state_name(state));
+    emergency_write_json(w, kv, d->emergency, d->id, arena);
     if (d->state_key) {
         jsonw_put_text(w, "state_by", draft_author(kv, d->state_key));
         jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
@@ -150,12 +152,31 @@ static void neighbors_write(struct jsonw *w, const struct change_set *c, const s
     ids_write(w, "followed_by", x.later, x.n_later);
 }
 
+/* The reviewer of an emergency sees the values that it has replaced, as far as they are kept. */
+static void past_items_write(struct jsonw *w, struct change_set *c, const struct kv *kv,
+                             const struct draft *d, struct arena *arena)
+{
+    change_set_sort_by_key(c, arena);
+    for (struct change *x = c->items; x < c->items + c->n; x++) {
+        if (kv_get_from_retained_history(kv, x->key, d->state_key->mod_revision - 1, &x->before))
+            return;
+        x->there = x->before != NULL;
+    }
+    if (!c->draft->is_page)
+        change_write_counts(w, c);
+    size_t end = change_write_page(w, c, (size_t)c->draft->offset, NULL, kv, arena);
+    jsonw_put_bool_if_set(w, "truncated", end < c->n);
+    jsonw_put_number_if_set(w, "next_offset", end < c->n ? (int64_t)end : 0);
+}
+
 /* Writes a page of what publishing the draft would change. An offset counts all of the draft's
  * changes in the order of their keys, so that writes between two pages cannot move one past it. */
 static void items_write(struct jsonw *w, struct change_set *c, const struct kv *kv,
                         const struct draft *d, struct arena *arena)
 {
     size_t offset = (size_t)c->draft->offset;
+    if (d->emergency.len)
+        past_items_write(w, c, kv, d, arena);
     if (d->state == DRAFT_PUBLISHED)
         return;
     for (struct change *x = c->items; x < c->items + c->n; x++) {
@@ -321,6 +342,8 @@ static bool matches_filters(const struct rest_call *call, const struct kv *kv,
 {
     const struct draft_request *ask = call->change->draft;
     return (!ask->state.len ||
+            (span_is(ask->state, "unreviewed") &&
+             emergency_is_unreviewed(kv, d->emergency, d->id, arena)) ||
             span_equal(ask->state, draft_state_name(draft_effective_state(call->world, kv, d)))) &&
            draft_matches_environment(d, ask->environment) &&
            (changes_project(d, ask->project) ||

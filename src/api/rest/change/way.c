@@ -13,7 +13,7 @@
 bool change_is_way_parameter(struct span name)
 {
     return span_is(name, "as") || span_is(name, "title") || span_is(name, "if_plan") ||
-           span_is(name, "parts");
+           span_is(name, "parts") || span_is(name, "emergency");
 }
 
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
@@ -23,6 +23,8 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
         c->if_plan = value;
         return value.len ? ERR_OK : http_refuse(detail, ERR_BAD_REQUEST, "if_plan is empty");
     }
+    if (span_is(name, "emergency"))
+        return emergency_read_reason(c, value, detail);
     if (span_is(name, "parts")) {
         *detail = "parts must be true or false";
         return query_parse_bool(value, &c->in_parts);
@@ -42,6 +44,8 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
 const char *change_check_way(const struct rest_call *call)
 {
     const struct change_set *c = call->change;
+    if (c->emergency.len && emergency_check_way(c))
+        return emergency_check_way(c);
     if (c->title.len && c->as != CHANGE_AS_DRAFT)
         return "title names a draft, so it needs as=draft";
     if (c->as && c->in_parts)

@@ -71,6 +71,8 @@ static const char *find_way(const struct rest_call *call, const struct change_se
                           (span_starts(x->key, keys_prefix(KEYS_FLAG)) && x->there && !x->deletes &&
                            !segment_is_key(x->key)));
     }
+    if (e == ERR_GIT_ONLY)
+        return NULL;
     if (e == ERR_GUARD_ROLLOUT && !rolls)
         return NULL;
     if (c->draft)
@@ -87,15 +89,30 @@ static bool is_rollback_with_secrets(const struct change_set *c)
     return c->secrets && c->project;
 }
 
+static bool is_about_review(enum err e)
+{
+    return e == ERR_GUARD_APPROVALS || e == ERR_GUARD_ROLLOUT || e == ERR_PERMISSION_DENIED ||
+           e == ERR_GIT_ONLY;
+}
+
+static const struct http_answer *offer_emergency(const struct http_answer *a, struct arena *arena)
+{
+    struct http_answer *out = memcpy(ARENA_NEW(arena, struct http_answer), a, sizeof(*a));
+    out->body = ARENA_JOIN(arena, span_of(a->body.data, a->body.len - 1),
+                           SPAN(",\"works_in_emergency\":true}"));
+    return out;
+}
+
 const struct http_answer *rest_add_works_as(const struct rest_call *call, const struct kv *kv,
                                             const struct http_answer *a, bool dry_run,
                                             struct arena *arena)
 {
     enum err e = a->problem;
     struct change_set c;
-    if ((e != ERR_GUARD_APPROVALS && e != ERR_GUARD_ROLLOUT && e != ERR_PERMISSION_DENIED) ||
-        !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
+    if (!is_about_review(e) || !call->world || !a->body.len || !copy_changes(call, kv, arena, &c))
         return a;
+    if (emergency_would_work(call, &c, kv, arena))
+        a = offer_emergency(a, arena);
     const char *way = c.as || c.secrets ? NULL : find_way(call, &c, e, kv, arena);
     if (!way && !(dry_run && is_rollback_with_secrets(&c) && e != ERR_PERMISSION_DENIED))
         return a;

@@ -214,6 +214,20 @@ enum err directory_plan_window(struct directory *d, struct change_set *c,
 /* Returns why the changes cannot be a draft or a rollout, or NULL. */
 const char *directory_find_obstacle(struct directory *d, bool as_rollout);
 
+/* ---- a draft that is split by environment ---- */
+
+struct directory_split {
+    struct change_set whole, direct, rest; /* The second has the writes that need no review. */
+    struct span *environments;             /* of `direct` */
+    size_t n_environments;
+};
+/* Returns true if a draft is asked for, and some of its writes need not wait for it. */
+bool directory_split(struct directory *d, struct directory_split *out);
+/* Leaves `d` with the writes of the draft, once `revision` has the others. It is 0 in a dry run. */
+void directory_keep_rest(struct directory *d, const struct directory_split *s, int64_t revision);
+/* Puts all writes back into the draft, because the others are refused without it. */
+void directory_join(struct directory *d, struct directory_split *s);
+
 /* ---- responses ---- */
 
 /* Adds the field "reaches" of a dry run's response to the plan. */

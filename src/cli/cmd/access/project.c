@@ -6,6 +6,7 @@
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/access/project_key.h"
 #include "cli/cmd/access/project_leaver.h"
+#include "cli/cmd/access/project_review.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -37,6 +38,7 @@ static void print_settings(const json_t *project)
     print_words("review        ", reviewed, "none");
     if (json_array_size(reviewed))
         print_template("approvals     {approvals}\n", project);
+    project_print_review(project);
 }
 
 static void print_members(const json_t *project)
@@ -159,10 +161,21 @@ static int run_put(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "project set: give a setting to change, such as --review; see "
                                      "confman help project set");
     put.precondition = creates ? "if-none-match" : "if-match";
-    int status = request_ask(&put, arena, &project);
-    cli_print_warning(project);
-    if (project)
+    put.json = false;
+    int status = project_check_git_options(o);
+    if (status != EXIT_DONE)
+        return status;
+    status = request_ask(&put, arena, &project);
+    if (!o->json)
+        cli_print_warning(project);
+    if (project && !o->json)
         print_outcome(project, creates);
+    if (status == EXIT_DONE)
+        status = project_add_git_key(o, project);
+    if (project && o->json) {
+        door_print(project, false);
+        putchar('\n');
+    }
     json_decref(project);
     return status;
 }
@@ -267,10 +280,13 @@ static const struct cli_option opt_config_file = {
     "config-file", OPTION_TEXT, "FILE", .text = "a server's settings, whose seal opens the backup"
 };
 
-#define SETTINGS "environments, review, approvals, services, service_environment, strict"
+#define SETTINGS                                                                                   \
+    "environments, review, approvals, services, service_environment, strict, "                     \
+    "emergencies, git_review, git_key"
 #define SETTING_OPTIONS                                                                            \
     &opt_environments, &opt_review, &opt_approvals, &opt_services, &opt_service_environment,       \
-        &opt_strict, &opt_dry_run
+        &opt_strict, &opt_emergencies, &opt_git_review, &opt_git_key, &opt_git_issuer,             \
+        &opt_git_subject, &opt_dry_run
 
 static const struct cli_verb project_verbs[] = {
     { "create NAME", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",
@@ -297,7 +313,7 @@ static const struct cli_verb project_verbs[] = {
       .options = { &opt_one_environment, &opt_secrets, &opt_from, &opt_backup_key,
                    &opt_backup_shares, &opt_config_file, &opt_backup_unencrypted, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout,
-                   &opt_wait, &opt_parts },
+                   &opt_wait, &opt_parts, &opt_emergency },
       .risk = "The project gets these values.", .confirms = true },
     { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
       .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",

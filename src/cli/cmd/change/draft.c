@@ -24,6 +24,7 @@ static const struct column draft_columns[] = {
     { "CHANGES", "\t%s changes", .field = "change_count", .kind = COLUMN_NUMBER },
     { "TITLE", "\t%s", .field = "title", .last = true },
     { "SCHEDULED", "\t%s", .field = "publish_at", .kind = COLUMN_TIME, .optional = true },
+    { "EMERGENCY", "\t%s emergency", .field = "emergency", .optional = true },
     { 0 },
 };
 
@@ -68,7 +69,11 @@ static void print_heading(const json_t *d)
 
 static void print_ending(const json_t *d, bool approved, bool blocked)
 {
-    if (strcmp(text_in(d, "state"), "published") == 0)
+    if (strcmp(text_in(d, "emergency"), "unreviewed") == 0)
+        print_template("Draft {id} is an emergency change, and needs the review of a second "
+                       "person: confman draft approve {id}\n",
+                       d);
+    else if (strcmp(text_in(d, "state"), "published") == 0)
         print_template("Draft {id} is published.\n", d);
     else if (strcmp(text_in(d, "state"), "open") == 0 && !blocked) {
         print_template(approved ? "Draft {id} is ready: confman draft publish {id}"
@@ -251,7 +256,8 @@ static int run_publish(const struct options *o, struct arena *arena)
 
 static const struct cli_option opt_state = {
     "state", OPTION_TEXT, "NAME",
-    .text = "only drafts in this state: open, scheduled, rolling, published, rejected or failed"
+    .text = "only drafts in this state: open, scheduled, rolling, published, rejected or failed; "
+            "or unreviewed, for the emergency changes that await their review"
 };
 static const struct cli_option opt_rolls_out = { "rollout", OPTION_FLAG,
                                                  .text = "start a rollout at that time",
@@ -287,7 +293,7 @@ static const struct cli_verb draft_verbs[] = {
       .body = "{text=$2}", .print = print_with_warning, .text = "add a comment",
       .options = { &opt_show_revision }, .would = "comment on draft $1" },
     { "approve ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:approve?revision",
-      .body = "{text=$2}?", .print = print_with_warning, .text = "approve a draft",
+      .body = "{text=$2}?", .print = print_with_warning, .text = "approve a draft, or review an emergency change",
       .options = { &opt_show_revision }, .would = "approve draft $1" },
     { "reject ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:reject?revision",
       .body = "{text=$2}?", .print = print_with_warning, .text = "reject a draft",

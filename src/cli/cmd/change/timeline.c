@@ -163,7 +163,12 @@ static void add_review_and_reason(struct table *t, const json_t *e)
 {
     const json_t *name;
     size_t i;
-    if (json_object_get(e, "draft")) {
+    if (json_object_get(e, "emergency")) {
+        buf_format(begin_detail(t), "EMERGENCY by %s, %s: draft %lld",
+                   jsonr_get_string(e, "author"), jsonr_get_string(e, "emergency"),
+                   jsonr_get_integer(e, "draft"));
+        end_detail(t);
+    } else if (json_object_get(e, "draft")) {
         struct buf *out = begin_detail(t);
         buf_format(out, "draft %lld, proposed by %s", jsonr_get_integer(e, "draft"),
                    jsonr_get_string(e, "author"));
@@ -363,7 +368,7 @@ static const struct cli_verb undo_verbs[] = {
     { "REVISION|TIME [PREFIX]", VERB_WRITES, run_undo, .names = { NAMES_ANY, .arg = 1 },
       .options = { &opt_timeline_environment, &opt_timeline_kind, &opt_change_log, &opt_dry_run,
                    &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
-                   &opt_parts } },
+                   &opt_parts, &opt_emergency } },
     { 0 },
 };
 

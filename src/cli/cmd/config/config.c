@@ -201,13 +201,13 @@ static int write_value(const struct options *o, struct cli_request *r)
     return status;
 }
 
-/* Only /v1/txn can make a draft or a rollout, so the write is then sent as a list of one change. */
+/* Only /v1/txn takes a draft, a rollout or an emergency, so it gets a list of one change. */
 static int run_write(const struct options *o, struct arena *arena)
 {
     struct buf path, body;
     struct jsonw w = { .out = &body };
     int status = EXIT_DONE;
-    if (!cli_change_way(o))
+    if (!cli_change_way(o) && !cli_emergency_reason(o))
         return one(o, arena);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
@@ -224,7 +224,7 @@ static int run_write(const struct options *o, struct arena *arena)
         jsonw_put_string(&w, "op", "delete");
     buf_text(&body, "}]}");
     if (status == EXIT_DONE)
-        status = cli_submit_change(o, &path, buf_all(&body));
+        status = cli_run_bulk_write(o, &path, buf_all(&body));
     buf_close(&path);
     buf_close(&body);
     return status;
@@ -401,7 +401,7 @@ static const struct cli_verb config_verbs[] = {
       .path = "/v1/config/$1*?environment&force&change_log", .prepare = write_value,
       .text = "write a value; if VALUE is -, read the value from standard input",
       .options = { &opt_environment, &opt_type, &opt_retype, &opt_file, &opt_change_log, &opt_now,
-                   &opt_draft, &opt_rollout, &opt_wait },
+                   &opt_draft, &opt_rollout, &opt_wait, &opt_emergency },
       .would = "set config $1" },
     { "list [PREFIX]", VERB_READS, pages, .names = { NAMES_CONFIG, .arg = 1, .or_all = true },
       .text = "list configs, including inherited configs",
@@ -409,7 +409,7 @@ static const struct cli_verb config_verbs[] = {
     { "delete KEY", VERB_WRITES, run_write, .names = { NAMES_CONFIG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/config/$1*?environment&force&change_log", .text = "delete a config",
       .options = { &opt_environment, &opt_change_log, &opt_force, &opt_now, &opt_draft,
-                   &opt_rollout, &opt_wait },
+                   &opt_rollout, &opt_wait, &opt_emergency },
       .would = "delete config $1" },
     { "rename OLD NEW", VERB_WRITES, run_rename,
       .names = { NAMES_CONFIG, .arg = 1, .count = 2, .spans_environments = true }, .method = "POST",

@@ -266,7 +266,7 @@ int flag_send_change(const struct options *o, json_t *change, bool *invalid)
  * that route must answer, as for the errors of a dry run, which then read like the real ones. */
 static bool try_txn(const struct options *o, const char *op, json_t *value, int *status)
 {
-    bool direct = !cli_change_way(o) && !dry_run_is_active();
+    bool direct = !cli_change_way(o) && !cli_emergency_reason(o) && !dry_run_is_active();
     if (!direct)
         *status = flag_send_change(o, flag_operation(o, op, value), &direct);
     return !direct;
@@ -593,7 +593,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_percentage, &opt_users, &opt_rule, &opt_no_users, &opt_no_rules,
                    &opt_variant, &opt_weights, &opt_default_variant, &opt_off_variant, &opt_gets,
                    &opt_description, &opt_public, &opt_no_public, &opt_file, WRITE_OPTIONS,
-                   &opt_set_force } },
+                   &opt_set_force, &opt_emergency } },
     { "delete NAME", VERB_WRITES, run_delete, .names = { NAMES_FLAG, .arg = 1 }, .method = "DELETE",
       .path = "/v1/flags/$1?environment&change_log&force", .says = "OK", .would = "delete flag $1",
       .text = "delete a flag", .options = { WRITE_OPTIONS, &opt_delete_force, &opt_everywhere } },
@@ -611,7 +611,7 @@ static const struct cli_verb flag_verbs[] = {
       .options = { &opt_environment, &opt_definition } },
     { "enable NAME", VERB_WRITES, flag_run_enable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "enable flag $1", .text = "turn a flag on again, with its rules",
-      .options = { WRITE_OPTIONS, &opt_own } },
+      .options = { WRITE_OPTIONS, &opt_own, &opt_emergency } },
     { "disable NAME", VERB_WRITES, flag_run_disable, .names = { NAMES_FLAG, .arg = 1 },
       .would = "disable flag $1", .text = "turn a flag off: everyone gets its off variant",
       .options = { WRITE_OPTIONS, &opt_own, &opt_serve } },
@@ -628,7 +628,8 @@ static const struct cli_verb flag_verbs[] = {
       .text = "restore earlier flag definitions; v3 means version 3, 1h one hour ago, "
               "and NAME alone the previous version",
       .options = { &opt_name_prefix, &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
+                   &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
+                   &opt_emergency } },
     { "export [PREFIX]", VERB_READS, cli_run_flag_export_command,
       .names = { NAMES_FLAG, .arg = 1, .or_all = true },
       .text =

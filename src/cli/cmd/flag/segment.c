@@ -106,7 +106,8 @@ static const struct cli_option
     opt_at = { "revision", OPTION_NUMBER, "N",
                .text = "list the versions at or before this revision" };
 
-#define WRITE_OPTIONS &opt_environment, &opt_change_log, &opt_dry_run, &opt_now, &opt_draft
+#define WRITE_OPTIONS                                                                              \
+    &opt_environment, &opt_change_log, &opt_dry_run, &opt_now, &opt_draft, &opt_emergency
 
 static const struct cli_verb segment_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },

@@ -8,6 +8,7 @@
 #include "core/config/guard/impact.h"
 #include "core/config/change/share.h"
 #include "core/config/project.h"
+#include "core/config/restore/emergency.h"
 
 #define OLD_LIMITS_MESSAGE                                                                         \
     "until all members are upgraded, a draft can have 10,000 changes, of 4 MiB in total"
@@ -553,6 +554,12 @@ static void require_approval_to_count(struct change_set *c, const struct draft *
 static void review(struct change_set *c, struct draft *d, const struct kv *kv, bool good,
                    struct arena *arena)
 {
+    if (emergency_is_unreviewed(kv, d->emergency, d->id, arena)) {
+        emergency_review(c, d, kv, arena);
+        draft_require_unchanged(c, d, arena);
+        put_event(c, d, kv, "approve", false, arena);
+        return;
+    }
     draft_load_changes(c, d, kv, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
         draft_add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
@@ -661,6 +668,8 @@ static void check_final_reviews(struct change_set *c, const struct draft *d, con
 static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
                              struct arena *arena)
 {
+    if (emergency_is_unreviewed(kv, d->emergency, d->id, arena))
+        emergency_delete(c, d, arena);
     require_editor(c, kv, d, arena);
     if (c->n_faults || !user_name_for_fair_share_limit(c->world).len)
         return;

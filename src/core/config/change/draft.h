@@ -115,7 +115,8 @@ struct draft {
     int64_t at_ms;  /* scheduled publication time; a rolling or published draft keeps it */
     bool rolls_out; /* It was scheduled as a rollout. */
     bool restores;  /* One of its changes had no effect when it was proposed (undoes_schedule). */
-    struct span renames; /* the old name of the config that it renames; may be empty */
+    struct span renames;   /* the old name of the config that it renames; may be empty */
+    struct span emergency; /* the project, if it records an emergency change; otherwise empty */
     /* When this edit was first scheduled, or 0. It follows the scheduled drafts that were published
      * from then on, as long as it was scheduled itself (change/draft_schedule.c). */
     int64_t since_ms;

@@ -47,6 +47,19 @@ static void require_approvals_unchanged(struct change_set *c, const struct draft
     draft_require_no_new_events(c, d, kv, arena);
 }
 
+static bool has_schema_approval(const struct change_set *c, const struct draft_event **approvals,
+                                size_t n, struct arena *arena)
+{
+    struct change_set schemas = { .world = c->world };
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (span_starts(x->key, keys_prefix(KEYS_SCHEMA)))
+            *change_set_add_item(&schemas, arena) = *x;
+    for (size_t i = 0; i < n && schemas.n; i++)
+        if (draft_authorize_review_of_all_keys(&schemas, approvals[i]->by) == ERR_OK)
+            return true;
+    return false;
+}
+
 /* Checks the approvals, and adds compares so that they still exist at the commit. */
 static void check_approvals(struct change_set *c, struct draft *d, const struct kv *kv,
                             struct arena *arena)
@@ -56,6 +69,7 @@ static void check_approvals(struct change_set *c, struct draft *d, const struct 
     size_t given = draft_collect_approvals(c, kv, d, g.author_too, approvals, arena);
     struct draft_tally tally = draft_tally_approvals(c, kv, d, approvals, given, arena);
     c->consent->approvals = (int64_t)given;
+    c->consent->schemas_approved = has_schema_approval(c, approvals, given, arena);
     if (g.over)
         draft_add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     else if (tally.missing)

@@ -61,6 +61,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->forced = jdoc_get_bool(state, "force");
         out->now = jdoc_get_bool(state, "now");
         out->why = jdoc_get_text(state, "why");
+        out->emergency = jdoc_get_text(state, "emergency");
         out->batch = jdoc_get_uint(state, "batch", 0);
         read_rollback(kv, state, out);
         draft_refresh_state_from_its_rollout(kv, out, arena);

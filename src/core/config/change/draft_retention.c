@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "core/config/change/draft_int.h"
 #include "core/config/change/share.h"
+#include "core/config/restore/emergency.h"
 
 static bool is_done(const struct kv_version *v, struct arena *arena)
 {
@@ -126,7 +127,9 @@ size_t draft_build_retention_txns(const struct kv *kv, int64_t before_ms, size_t
         bool is_followed = draft_was_published_on_schedule(state) &&
                            kv_updated_ms(state) >= followed_since_ms &&
                            keys <= DRAFT_KEYS_MAX + DRAFT_KEYS_MAX / 2;
-        if (is_followed ||
+        bool is_unreviewed = emergency_is_unreviewed(kv, emergency_project_of(state, arena),
+                                                     draft_id_of_state_key(kv_key(state)), arena);
+        if (is_followed || is_unreviewed ||
             (n_done - i <= keep && keys <= DRAFT_KEYS_MAX && kv_updated_ms(state) >= before_ms))
             continue;
         remove_txn(state, arena, &out[n++]);

@@ -2,6 +2,7 @@
 #include "core/config/change/origin.h"
 #include "base/check.h"
 #include "base/number.h"
+#include "core/config/restore/emergency.h"
 
 enum { DRAFT_ID_DIGITS = 16 };
 
@@ -70,6 +71,9 @@ void origin_write_json(struct jsonw *w, const struct origin *origin, const struc
     size_t n;
     const struct span *approvers = draft_list_approvers(kv, &d, origin->at_ms, arena, &n);
     jsonw_put_number(w, "draft", d.id);
+    emergency_write_json(
+        w, kv, emergency_project_of(kv_get(kv, draft_key(arena, d.id, "/state"), 0), arena), d.id,
+        arena);
     jsonw_put_text(w, "author", draft_author(kv, d.record));
     jsonw_put_array(w, "approvers");
     for (size_t i = 0; i < n; i++)

@@ -336,6 +336,8 @@ static enum err plan_keys(struct rollback_context *u)
         if (!c->revision)
             report_missing_version(c, u->kv, u->arena);
     }
+    if (c->consent)
+        c->consent->restores = c->revision;
     return c->n_faults ? ERR_OK : undo_keys(u, u->kv);
 }
 

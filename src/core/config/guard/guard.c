@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
-#include "core/config/guard/impact.h"
+#include "core/config/guard/git.h"
 #include "core/config/guard/links.h"
 #include "core/config/project.h"
 #include "core/flagset/flagset.h"
@@ -222,6 +222,7 @@ static void widen_to_reviewed(struct impact *m, struct guard *g, struct arena *s
             list->items[list->n++] =
                 (struct jdoc){ .type = JDOC_STRING,
                                .text = arena_copy(m->arena, scope.items[i].name) };
+    guard_load_git(m, g, &project, scope, scratch);
     g->environments = list;
     impact_analysis_consume_cpu_budget(m, scope.n * IMPACT_LOOKUP_COST);
 }
@@ -454,6 +455,7 @@ bool guard_walk_next(struct guard_iterator *w)
         w->at = p;
         w->name = p->name;
         w->guard = p->guard;
+        guard_apply_git(&w->guard, v);
         w->merged = !names_value(&p->guard, p->name, v);
         /* The limits apply only to the keys that it names. */
         if (w->merged || v->spring)
@@ -698,6 +700,11 @@ bool guard_forbids_schema_change(const struct config_callbacks *world, const str
     if (!world->permits || !span_starts(key, keys_prefix(KEYS_SCHEMA)))
         return false;
     struct span schema = span_from(key, keys_prefix(KEYS_SCHEMA).len);
+    const char *why;
+    if (guard_git_governs_schema(world, kv, schema, arena, &why)) {
+        *out = (struct config_error){ .message = why ? span_text(why) : SPAN_NONE };
+        return why != NULL;
+    }
     struct span environment = find_environment_beyond_admin(world, kv, schema, arena);
     struct kv_range_result all = read_all_guards(kv, arena);
     bool everywhere = false; /* the caller is known to have admin in every environment */
