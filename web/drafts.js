@@ -13,6 +13,7 @@ import {
   sentence,
   since,
 } from "./dom.js";
+import { emergencyStanding, reviewsEmergency } from "./emergency.js";
 import { recheck } from "./health.js";
 import { versions } from "./history.js";
 import { call, get, peek, queryOf, who } from "./http.js";
@@ -73,6 +74,7 @@ const FILTERS = [
   ["published", "Published"],
   ["rejected", "Rejected"],
   ["failed", "Failed"],
+  ["unreviewed", "Unreviewed"],
 ];
 
 const inState = async (state, project) =>
@@ -151,6 +153,7 @@ function standing(d, renew, mustRoll) {
       "It is being rolled out.",
       link("See the rollout", `#/rollouts?id=${d.rollout}`),
     );
+  if (d.emergency) return emergencyStanding(d);
   if (d.state === "published")
     return banner("good", `Published by ${d.state_by} at ${clock(d.state_at)}.`);
   if (d.rolled_back) {
@@ -221,7 +224,8 @@ async function publishedItems(d) {
   return items.every(Boolean) ? items : [];
 }
 
-function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack }) {
+function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack, emergency }) {
+  if (emergency === "unreviewed") return chip(emergency, "bad");
   if (rolledBack && state === "rejected") return chip("rolled back", "bad");
   if (state === "open" && (conflicts?.length || a?.blocked)) return chip("blocked", "bad");
   const approved = state === "open" && a?.given.length >= Math.max(1, a?.needed);
@@ -430,7 +434,7 @@ function drawDraft(view, d, changed) {
             ),
           ),
         ),
-      d.state !== "published" &&
+      (d.state !== "published" || reviewsEmergency(d)) &&
         (reviews || able("propose")) &&
         h(
           "div",
@@ -440,7 +444,8 @@ function drawDraft(view, d, changed) {
         ),
     ],
     footer: [
-      owns && action("Delete…", remove, "is deleted", "quiet"),
+      owns && d.emergency !== "unreviewed" && action("Delete…", remove, "is deleted", "quiet"),
+      reviewsEmergency(d) && action("Approve", () => say("approve"), "is reviewed", "primary"),
       live && (reviews || owns) && action("Reject", () => say("reject"), "is rejected"),
       approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
       live &&
@@ -536,7 +541,8 @@ export function drafts(view) {
     if (!id) return view.closeDrawer();
     try {
       const d = await get(`/v1/drafts/${encodeURIComponent(id)}`);
-      if (d.state === "published") d.items = isLarge(d) ? [] : await publishedItems(d);
+      if (d.state === "published" && !d.emergency)
+        d.items = isLarge(d) ? [] : await publishedItems(d);
       if (id !== view.get("id") || seen === JSON.stringify(d)) return;
       seen = JSON.stringify(d);
       drawDraft(view, d, () => (recheck(), open()));

@@ -53,13 +53,13 @@ export const difference = (before, after) =>
  * Says who proposed, approved and published the draft of a version or a timeline event, if any.
  * @type {(origin: any, publisher?: string) => any}
  */
-export const reviewOf = ({ draft, author, approvers }, publisher) =>
+export const reviewOf = ({ draft, author, approvers, emergency }, publisher) =>
   draft &&
   hint(
     link(`Draft ${draft}`, `#/drafts?id=${draft}`),
-    `, proposed by ${author}`,
+    emergency ? `, an emergency change by ${author}, ${emergency}` : `, proposed by ${author}`,
     approvers.length > 0 && `, approved by ${approvers.join(" and ")}`,
-    publisher && `, published by ${publisher}`,
+    publisher && !emergency && `, published by ${publisher}`,
   );
 
 export function history(kind, key, environment) {

@@ -1,6 +1,7 @@
 // A project's page: a summary of all that it owns, with links to the views that edit it.
 import { h, button, complain, count, menu, plural, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
+import { emergencyBanners } from "./emergency.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
 import { get, peek, renew } from "./http.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
@@ -15,6 +16,7 @@ import {
   mayManage,
   prefixesOf,
   projectPath,
+  reviewRules,
   secretEnvironments,
   shortName,
 } from "./scope.js";
@@ -250,6 +252,8 @@ export async function project(view) {
   if (view.closed) return;
   const page = { view, project, shown: () => shownEnvironments(view, project.environments) },
     access = h("div", { class: "stack" });
+  const unreviewed = h("div", { class: "stack" }, emergencyBanners(project));
+  unreviewed.hidden = !project.unreviewed_emergencies;
   let latest = project;
   const drawAccess = () => update(access, membersCard(latest, changed), keysCard(latest, changed));
   async function read() {
@@ -257,6 +261,8 @@ export async function project(view) {
     if (!now || view.closed) return;
     const redraws = now.version !== latest.version || now.role !== latest.role;
     latest = now;
+    update(unreviewed, emergencyBanners(now));
+    unreviewed.hidden = !now.unreviewed_emergencies;
     // The permissions decide what the other cards offer.
     if (redraws) await renew().then(() => view.closed || dispatchEvent(new Event("viewstale")));
     else drawAccess();
@@ -281,10 +287,7 @@ export async function project(view) {
     pageHead(
       project.name,
       project.role && chip(project.role, "accent"),
-      hint(
-        project.review.length > 0 &&
-          `Changes in ${project.review.join(", ")} need ${plural(project.approvals, "approval")}`,
-      ),
+      hint(reviewRules(project, project.review).join("; ")),
       h(
         "div",
         { class: "actions" },
@@ -298,6 +301,7 @@ export async function project(view) {
       ),
     ),
     problemBanner(view),
+    unreviewed,
     h("div", { class: "railed project" }, h("div", { class: "stack" }, cards), access),
   );
   drawAccess();

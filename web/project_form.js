@@ -2,7 +2,7 @@
 import { h, dialog, field, note, orStay, plural, refill } from "./dom.js";
 import { call, get } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
-import { projectPath } from "./scope.js";
+import { projectPath, reviewRules } from "./scope.js";
 import { address } from "./view.js";
 
 /** @typedef {import("./scope.js").Project} Project */
@@ -35,9 +35,7 @@ function consequences(plan) {
       verdict("idle", `These environments are created: ${plan.created_environments.join(", ")}.`),
     verdict(
       "idle",
-      plan.reviewed.length
-        ? `Changes in ${plan.reviewed.join(", ")} need ${plural(plan.approvals, "approval")}.`
-        : "No change needs approval.",
+      `${reviewRules(plan, plan.reviewed).join(". ") || "No change needs approval"}.`,
     ),
     verdict("idle", `Its services: ${plan.services.join(", ") || "none"}.`),
   );
@@ -56,6 +54,16 @@ export async function editProject(project) {
   const environments = input(project?.environments.join(", ") ?? "dev, staging, prod"),
     services = input(project?.services.join(", ")),
     approvals = input(String(project?.approvals ?? 1), { type: "number", min: 1 });
+  const git = input(project?.git_review?.join(", ")),
+    gitKey = input(project?.git_key ?? "git"),
+    emergencies = select(
+      "",
+      [
+        ["rollback", "Only roll back"],
+        ["any", "Make any change"],
+      ],
+      project?.emergencies ?? "rollback",
+    );
   const review = new Set(project?.review),
     reviewBoxes = h("div", { class: "checks" }),
     home = select("", [], "");
@@ -85,6 +93,9 @@ export async function editProject(project) {
         environments: namesIn(environments),
         review: namesIn(environments).filter((x) => review.has(x)),
         approvals: Number(approvals.value),
+        emergencies: emergencies.value,
+        git_review: namesIn(git),
+        git_key: namesIn(git).length ? gitKey.value : undefined,
         services: project || services.value.trim() ? namesIn(services) : undefined,
         ...(project
           ? { service_environment: home.value }
@@ -104,6 +115,13 @@ export async function editProject(project) {
       field("Environments", environments, "Separated by commas. Missing ones are created."),
       h("fieldset", {}, h("legend", {}, "Changes need approval in"), reviewBoxes),
       field("Approvals needed", approvals),
+      field("In an emergency, an approver may", emergencies),
+      h(
+        "div",
+        { class: "fields" },
+        field("Only Git writes", git, "Separated by commas. Empty: none."),
+        field("CI key for Git", gitKey, "Only root can add or rotate it."),
+      ),
       field("Services", services, project ? "" : "Empty: one service with the project's name"),
       project && field("Environment whose services use the namespace default", home),
     ],

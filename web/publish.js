@@ -17,6 +17,7 @@ import {
   refill,
   sentence,
 } from "./dom.js";
+import { emergencyOffer } from "./emergency.js";
 import { recheck } from "./health.js";
 import { call, find, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
@@ -381,6 +382,7 @@ export function review({
   const passed = verdict("good", "It passes all checks.");
   const consent = {},
     clients = large ? [] : audience(items);
+  const emergency = emergencyOffer(consent, () => (judging = judge()));
   const tone = /^(Publish|Promote|Import|Add|Switch on)$/.test(verb) ? "primary" : "danger";
   let go,
     second,
@@ -391,10 +393,12 @@ export function review({
     judging;
 
   function label() {
-    options.hidden = second.hidden = !direct || items.some((x) => x.kind === "secret");
+    options.hidden = second.hidden =
+      !direct || Boolean(consent.emergency) || items.some((x) => x.kind === "secret");
     howField.hidden = large || !canRollOut(items);
     whenField.hidden = Boolean(how.value || consent.now);
     atField.hidden = options.hidden || whenField.hidden || !when.value;
+    if (consent.emergency) how.value = "";
     const action = how.value ? "Roll out…" : atField.hidden ? verb : "Schedule";
     go.textContent = direct ? action : "Propose";
     const proposal = verb === "Publish" ? "Propose" : `Propose to ${verb.toLowerCase()}`,
@@ -436,7 +440,8 @@ export function review({
     }
     const denied = e?.status === 403,
       problem = (e && write ? await refusal(send) : e)?.body,
-      way = problem?.obstacle ? "draft" : problem?.works_as;
+      way = consent.emergency ? "" : problem?.obstacle ? "draft" : problem?.works_as;
+    emergency.update(problem);
     direct = way !== "draft";
     if (way) e = await refusal(send, "draft");
     if (way === "rollout") {
@@ -525,7 +530,7 @@ export function review({
     }
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
-    const done = (await (write ?? send)(consent, reason()).catch(refused)) ?? {};
+    const done = (await (write ?? send)(emergency.query(), reason()).catch(refused)) ?? {};
     const version = total === 1 && done.items?.[0]?.version;
     note(
       warningOf(done) ||
@@ -538,7 +543,7 @@ export function review({
     return done;
   }
   draw();
-  const form = [verdicts, field("Reason", why), options, atField];
+  const form = [verdicts, emergency.node, field("Reason", why), options, atField];
   return dialog({
     title: `${verb} ${subject}?`,
     sheet: true,

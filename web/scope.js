@@ -1,4 +1,5 @@
 // What belongs to a project. A view whose URL has the parameter "project" shows only that.
+import { plural } from "./dom.js";
 import { peek, who } from "./http.js";
 import { mayAll, mayBelow, secretKey } from "./rights.js";
 
@@ -7,6 +8,8 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
  * @typedef {{name: string, environments: string[], review: string[], reviewed: string[],
  *   approvals: number, services: string[], service_environment: string,
  *   service_namespaces: Record<string, string>, version: number, role?: string,
+ *   git_review?: string[], git_key?: string, emergencies?: string,
+ *   unreviewed_emergencies?: number[],
  *   members?: Member[], keys?: Key[]}} Project
  * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member
  * @typedef {{name: string, role: string, environment?: string, origins?: string[],
@@ -68,3 +71,15 @@ export const labelled = (project, names) => names.map((x) => [x, labelOf(project
 
 /** @type {(view: import("./view.js").View, title: string) => string} */
 export const titleIn = (view, title) => (view.project ? `${title} of ${view.project.name}` : title);
+
+/**
+ * Says how changes in these environments are reviewed, in up to two clauses.
+ * @param {Project} project @param {string[]} reviewed
+ */
+export function reviewRules({ approvals, git_review: git = [], git_key: key }, reviewed) {
+  const others = reviewed.filter((x) => !git.includes(x) && !(git.length && x === "default"));
+  return [
+    others.length > 0 && `Changes in ${others.join(", ")} need ${plural(approvals, "approval")}`,
+    git.length > 0 && `Only the key ${key} writes ${git.join(", ")}, from Git`,
+  ].filter(Boolean);
+}

@@ -47,6 +47,9 @@ CASES = {
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
+    **{("project " + verb, option): ("project %s --git-review prod" % words + rest, None)
+       for verb, words in (("create", "create other"), ("set", "set team"))
+       for option, rest in (("issuer", " --subject s"), ("subject", " --issuer ci"))},
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),

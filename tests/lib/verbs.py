@@ -375,12 +375,16 @@ default-variant off
 domain example.test
 description d
 draft 1
+emergencies any
+emergency down
 environment child
 environments child,qa
 errors-max 7
 field a
 format json
 from 2
+git-key cd
+git-review child
 gets on
 grace 7
 hook h

@@ -135,6 +135,9 @@ def drafts_have_their_states(world, step):
     world.converge("the drafts' states", lambda: {
         draft["id"]: draft["state"] for draft in world.root.get("drafts?page_size=1000")["items"]},
         {world.drafts[name]: draft.state for name, draft in world.m.drafts.items()})
+    world.converge("the unreviewed emergencies", lambda: {
+        draft["id"] for draft in world.root.get("drafts?state=unreviewed")["items"]},
+        {world.drafts[name] for name, draft in world.m.drafts.items() if draft.unreviewed})
 
 
 # ---- Revoked stays revoked. ----

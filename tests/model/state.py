@@ -67,6 +67,7 @@ class Draft(NamedTuple):
     state: str = "open"
     scheduler: str | None = None
     turn: int = 0           # orders the scheduled drafts by their times
+    unreviewed: bool = False    # It records an emergency that no second person has reviewed.
 
 
 class Rollout(NamedTuple):

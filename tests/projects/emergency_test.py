@@ -1,6 +1,7 @@
 """An approver rolls back alone, and a second person reviews that afterwards."""
 import json
 
+from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
 
@@ -59,7 +60,8 @@ class EmergencyTest(EmergencyCase):
         for who in "approver", "owner":
             self.rest[who].expect(409, "DELETE", draft)
             self.rest[who].expect(409, "PUT", draft, dict(changes=[config("shop/workers", 1)]))
-            self.rest[who].expect(403, "DELETE", "keys/confman/emergency/shop/%016d" % number)
+            self.rest[who].expect(403, "POST", "/v3/kv/deleterange",
+                                  dict(key=b64("confman/emergency/shop/%016d" % number)))
         self.assertIn(number, self.unreviewed())
         self.rest["owner"].post(draft + ":approve", dict(text="right call"))
         self.assertNotIn(number, self.unreviewed())
@@ -128,7 +130,7 @@ class EmergencyTest(EmergencyCase):
         self.assertIn("only go back", self.refused(409, "emergency", owner, "POST", "txn" + NIGHT,
                                                    change))
         owner.expect(403, "PUT", team.path, dict(emergencies="any"))
-        self.root.expect(422, "PUT", team.path, dict(emergencies="all"))
+        self.root.expect(400, "PUT", team.path, dict(emergencies="all"))
         self.root.put(team.path, dict(emergencies="any"))
         team.rest["developer"].expect(403, "POST", "txn" + NIGHT, change)
         for words in (["config", "set", "a", "1"], ["flag", "set", "f", "--percentage", "5"],
@@ -142,10 +144,10 @@ class EmergencyTest(EmergencyCase):
     def test_it_skips_a_rollout_but_no_schema_and_no_other_review(self):
         self.spoil("shop/strict")
         self.root.put("guards/shop/strict", dict(rollout=True))
-        self.rest["owner"].put("schemas/shop/strict", dict(maximum=5))
+        self.root.put("schemas/shop/strict", dict(maximum=5))
         ask = self.rest["owner"], "POST", "rollback" + NIGHT, previous("shop/strict")
         self.refused(422, "schema_violated", *ask)
-        self.rest["owner"].delete("schemas/shop/strict")
+        self.root.delete("schemas/shop/strict")
         self.root.put("guards/shop/strict", dict(approvals=2))
         self.refused(409, "guard_approvals", *ask)
         self.root.put("guards/shop/strict", dict(approvals=0))
@@ -194,7 +196,12 @@ class RecordsTest(EmergencyCase):
             return {d["id"] for d in self.rest["owner"].get("drafts")["items"]}
         wait_until(lambda: later[0] not in kept(), 20, "retention")
         self.assertIn(number, kept())
-        records = self.rest["owner"].get("audit?project=shop&action=config.roll_back")["items"]
+
+        def marked():
+            return [r for r in self.rest["owner"].get("audit?project=shop&limit=1000")["items"]
+                    if r.get("action") == "config.roll_back"]
+        wait_until(marked, 20, "the audit log")
+        records = marked()
         self.assertIn("in an emergency: checkout is down", json.dumps(records))
         self.assertEqual({(r["emergency"], r["draft"]) for r in records},
                          {("checkout is down", number)})

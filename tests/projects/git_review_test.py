@@ -1,6 +1,8 @@
 """Git as the review, a pipeline's draft with a schema, and a draft that is split."""
+from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team
+from projects.review_test import follow
 
 PROD = "?environment=prod"
 
@@ -45,8 +47,8 @@ class GitReviewTest(Case):
                     self.assertIn(status, (403, 409), (who, path))
             self.assertIn(rest.ask("DELETE", "schemas/one/a").status, (403, 409), who)
             if who != "root":
-                self.assertGreater(rest.ask("PUT", "keys/confman/config/prod/one/new",
-                                            dict(value="3")).status, 400, who)
+                rest.expect(range(400, 410), "POST", "/v3/kv/put",
+                            dict(key=b64("confman/config/prod/one/new"), value=b64("3")))
         self.assertIsNone(self.value("one/new"))
         self.assertIn("only through Git", team.rest["owner"].expect(
             409, "PUT", "config/one/a" + PROD, dict(value=3)).text)
@@ -74,8 +76,10 @@ class GitReviewTest(Case):
     def test_its_key_can_roll_out(self):
         team = self.team("roll")
         team.rest["git"].post("txn", [config("roll/a", 1)])
-        started = team.rest["git"].post("rollouts?force=true", dict(
-            changes=[config("roll/a", 2)], waves=[{}], bake_s=0))
+        follow(self, team, "prod")
+        started = team.rest["git"].post("rollouts", dict(changes=[config("roll/a", 2)], waves=[{}],
+                                                         bake_s=0))
+        team.rest["approver"].ask("POST", "rollouts/%d:advance" % started["id"], {})
         wait_until(lambda: self.root.get("rollouts/%d" % started["id"])["state"] == "done", 20,
                    "the rollout ends")
         self.assertEqual(self.value("roll/a"), 2)
@@ -107,7 +111,7 @@ class GitReviewTest(Case):
     def test_the_record(self):
         for fields in (dict(git_review=["qa"]), dict(git_review="prod"), dict(git_key="k"),
                        dict(git_review=["prod"], git_key="a/b")):
-            self.root.expect(422, "PUT", "projects/bad", fields)
+            self.root.expect(400, "PUT", "projects/bad", fields)
         team = self.team("back")
         self.assertEqual((team.record["review"], team.record["git_key"]), (["prod"], "git"))
         self.assertEqual(self.root.put(team.path, dict(git_review=[]))["review"], ["prod"])

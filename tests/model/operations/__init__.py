@@ -1,6 +1,8 @@
 """Importing this package fills the table of operations."""
-from model.operations import (access, configs, directories, flag_environments, flag_writes, flags,
+from model.operations import (access, configs, directories, emergencies,
+                              flag_environments, flag_writes, flags,
                               large, public, restore, reviews, secrets, segments, settings, waiting)
 
-__all__ = ["access", "configs", "directories", "flag_environments", "flag_writes", "flags",
+__all__ = ["access", "configs", "directories", "emergencies",
+           "flag_environments", "flag_writes", "flags",
            "large", "public", "restore", "reviews", "secrets", "segments", "settings", "waiting"]

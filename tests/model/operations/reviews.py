@@ -29,7 +29,7 @@ def pick_draft(d):
 
 
 def find(m, name, states=OPEN):
-    if name not in m.drafts:
+    if name not in m.drafts or m.drafts[name].unreviewed:
         raise Skip
     draft = m.drafts[name]
     (m.doubt if draft.state == "failed" else m.refuse)(draft.state not in states, draft.state)
