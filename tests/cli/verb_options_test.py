@@ -47,9 +47,10 @@ CASES = {
     ("secret rotate", "force"): ("secret rotate --namespace unused", None),
     ("del", "force"): ("del --prefix c", None),
     **{("project key add", kind): ("project key add team", None) for kind in ("ci", "environment")},
-    **{("project " + verb, option): ("project %s --git-review prod" % words + rest, None)
-       for verb, words in (("create", "create other"), ("set", "set team"))
-       for option, rest in (("issuer", " --subject s"), ("subject", " --issuer ci"))},
+    **{("project " + verb, option): (f"project {verb} {name} --git-review child --{other} x",
+                                     f"--{option} x")
+       for verb, name in (("create", "other"), ("set", "team"))
+       for option, other in (("issuer", "subject"), ("subject", "issuer"))},
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),

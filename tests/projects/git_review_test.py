@@ -78,10 +78,11 @@ class GitReviewTest(Case):
         team.rest["git"].post("txn", [config("roll/a", 1)])
         follow(self, team, "prod")
         started = team.rest["git"].post("rollouts", dict(changes=[config("roll/a", 2)], waves=[{}],
-                                                         bake_s=0))
-        team.rest["approver"].ask("POST", "rollouts/%d:advance" % started["id"], {})
-        wait_until(lambda: self.root.get("rollouts/%d" % started["id"])["state"] == "done", 20,
-                   "the rollout ends")
+                                                         bake_s=3600))
+        rollout = "rollouts/%d" % started["id"]
+        wait_until(lambda: self.root.get(rollout).get("wave") == 1, 10, "wave 1")
+        team.rest["approver"].post(rollout + ":next", {})
+        wait_until(lambda: self.root.get(rollout)["state"] == "done", 10, "the rollout ends")
         self.assertEqual(self.value("roll/a"), 2)
 
     def test_an_owner_cannot_get_hold_of_the_key(self):

@@ -13,7 +13,7 @@ async function write(page, method, path, data) {
 }
 
 module.exports = {
-  async an_emergency_rollback_is_reviewed_afterwards() {
+  async project_emergency_rollback_is_reviewed_afterwards() {
     const root = await openShop("root"),
       set = (value) =>
         write(root, "POST", "txn", [{ environment: "prod", key: "night/workers", value }]);
