@@ -93,6 +93,11 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
             fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
                     terminal_escape_single_line(jsonr_get_string(x, "key")));
         }
+        json_array_foreach(json_object_get(one, "shared_with"), k, x)
+        {
+            fprintf(to, "  shared with project %s\n",
+                    terminal_escape_single_line(json_string_value(x)));
+        }
         print_inherited(to, one);
     }
 }
@@ -101,7 +106,7 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *first = json_array_get(all, 0);
     if (json_array_size(all) > 1 || json_array_size(json_object_get(first, "guards")) ||
-        json_object_get(first, "waived_guards") ||
+        json_object_get(first, "waived_guards") || json_object_get(first, "shared_with") ||
         json_array_size(json_object_get(first, "dependents")))
         cli_print_change_impact(to, answer);
 }

@@ -60,7 +60,7 @@ def may(caller: str, verb: str, kind: str, place: Place) -> bool:
     if (kind, verb) == ("environment", "read"):
         return caller != "stranger"
     is_its_app = caller in APPS and place.environment in (APPS[caller], PARENT)
-    if (kind, verb) == ("service", "read") and is_its_app:
+    if (kind, verb) == ("service", "read") and (is_its_app or caller in WRITERS.split()):
         return True
     allowed = TABLE.get(kind, {}).get(verb, ("", ""))[place.environment != OPEN].split()
     # A project owns its names in every environment, so it may ask who can use them anywhere.
@@ -146,10 +146,12 @@ def variant(kind: str, verb: str, route: str, method: str, path: str, body: obje
 def on_the_project(one: Row) -> Action:
     """lib.routes has a third project in its paths. Only root changes or deletes a record."""
     def aimed(path: str) -> str:
-        return re.sub(r"^/v1/projects/\w+", "/v1/projects/{t}", path)
+        return re.sub(r"^/v1/projects/(?!mall)\w+", "/v1/projects/{t}", path)
     first = tuple((method, aimed(path), body) for method, path, body in one.first
-                  if method != "PUT")
+                  if method != "PUT" or "/mall" in path)    # the project that gets a share
     verb = "manage" if one.route != "PROJECT" else "" if routes.writes(one) else "read"
+    if one.route == "PROJECT_SHARES" and not routes.writes(one):
+        verb = "read"
     return Action(one._replace(path=aimed(one.path), first=first), "project", verb)
 
 

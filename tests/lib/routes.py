@@ -62,6 +62,9 @@ JOINT = dict(service="{t}", port=80, id="of-{t}", ttl_s=86400)
 PROJECT = ("PUT", "/v1/projects/store", dict(environments=["prod"]))
 MEMBER = ("POST", PROJECT[1] + "/members", dict(user="some", role="viewer"))
 KEYS = PROJECT[1] + "/keys"
+SHARE = ("POST", PROJECT[1] + "/shares", {"kind": "secret", "name": "linked", "with": "mall{n}"})
+SHAREABLE = (PROJECT, ("PUT", "/v1/projects/mall{n}", dict(PROJECT[2], review=["prod"])),
+             ("PUT", "/v1/secrets/prod/linked?namespace=store", dict(data=dict(a="v{n}"))))
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -258,6 +261,10 @@ REST = [
     *of_rest("PROJECT", "PUT", *PROJECT[1:], ROOT_ONLY),
     *of_rest("PROJECT", "DELETE", "/v1/projects/old", None, ROOT_ONLY,
              ("PUT", "/v1/projects/old", PROJECT[2])),
+    *of_rest("PROJECT_SHARES", "GET HEAD", SHARE[1], None, ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_SHARES", *SHARE, ROOT_ONLY, *SHAREABLE),
+    *of_rest("PROJECT_SHARES", "DELETE", SHARE[1] + "?kind=secret&name=linked&with=mall{n}", None,
+             ROOT_ONLY, *SHAREABLE, SHARE),
     *of_rest("PROJECT_MEMBERS", "POST", *MEMBER[1:], ROOT_ONLY, PROJECT),
     *of_rest("PROJECT_MEMBERS", "DELETE", MEMBER[1] + "?user=some", None, ROOT_ONLY, PROJECT,
              MEMBER),

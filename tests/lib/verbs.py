@@ -52,6 +52,10 @@ context add old --endpoint 127.0.0.1:1
 context unset
 project create team --environments child --owner root
 project key add team --ci
+project create friend --environments child
+config set team/a 1 --environment child
+config set team/b 1 --environment child
+project share team config a --with friend
 project key add team --environment child --public --name web --origin https://a.example
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
@@ -65,6 +69,9 @@ project rollback team 0s
 project set team --approvals 3
 project member add team ann --as viewer
 project member list team
+project share team config b --with friend
+project shares team
+project unshare team config a --with friend
 project member remove team ann
 project key add team --environment child
 project key set team web --origin https://b.example

@@ -195,7 +195,8 @@ class ShortNames(CliTest):
         self.type("prod", "service register shop 127.0.0.1:3")
         self.assertEqual([i["port"] for i in self.root.get("services/shop?ns=dev")], [2])
         self.assertEqual([i["port"] for i in self.json("root", "service list shop -e prod")], [3])
-        self.assertEqual([s["name"] for s in self.json("root", "service list -e dev")], ["shop"])
+        self.assertEqual([s["name"] for s in self.json("root", "service list -e dev")],
+                         ["shop", "shop-2"])
 
     def test_questions_about_access(self):
         for words, expected in (("read a", ("config", "shop/a")),

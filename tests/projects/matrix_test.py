@@ -83,7 +83,8 @@ def leaks(action: Action, caller: str, words: dict, answer: Answer) -> list[str]
                  # A project's record lists the names of its services.
                  re.fullmatch("name-.*-service", mark) and may(caller, "read", "project", place))]
     # The services outside the projects are in the namespace of the reviewed environment.
-    if HIDDEN in answer.text and (action.kind, caller) != ("service", "app-" + REVIEWED):
+    if HIDDEN in answer.text and not (
+            action.kind == "service" and may(caller, "read", "service", Place(B, REVIEWED))):
         found.append(HIDDEN)
     return found
 

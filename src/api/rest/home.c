@@ -15,15 +15,15 @@
 bool rest_route_accesses_home_region_data(const struct rest_call *c)
 {
     static const enum rest_route routes[] = {
-        ROUTE_CONFIG_LIST,     ROUTE_CONFIG,       ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT,
-        ROUTE_HISTORY,         ROUTE_SCHEMAS,      ROUTE_SCHEMA,       ROUTE_DIFF,
-        ROUTE_GUARDS,          ROUTE_GUARD,        ROUTE_BATCHES,      ROUTE_BATCH,
-        ROUTE_EXPORT,          ROUTE_WATCH,        ROUTE_ACCOUNTS,     ROUTE_ACCOUNT,
-        ROUTE_USERS,           ROUTE_USER,         ROUTE_ROLES,        ROUTE_ROLE,
-        ROUTE_SPRING,          ROUTE_DOCUMENT,     ROUTE_PROJECTS,     ROUTE_PROJECT,
-        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS, ROUTE_DIRECTORY,    ROUTE_DATABASES,
-        ROUTE_DATABASE,        ROUTE_ROTATIONS,    ROUTE_ROTATION,     ROUTE_APPLY,
-        ROUTE_STATE,
+        ROUTE_CONFIG_LIST,     ROUTE_CONFIG,         ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT,
+        ROUTE_HISTORY,         ROUTE_SCHEMAS,        ROUTE_SCHEMA,       ROUTE_DIFF,
+        ROUTE_GUARDS,          ROUTE_GUARD,          ROUTE_BATCHES,      ROUTE_BATCH,
+        ROUTE_EXPORT,          ROUTE_WATCH,          ROUTE_ACCOUNTS,     ROUTE_ACCOUNT,
+        ROUTE_USERS,           ROUTE_USER,           ROUTE_ROLES,        ROUTE_ROLE,
+        ROUTE_SPRING,          ROUTE_DOCUMENT,       ROUTE_PROJECTS,     ROUTE_PROJECT,
+        ROUTE_PROJECT_MEMBERS, ROUTE_PROJECT_KEYS,   ROUTE_DIRECTORY,    ROUTE_DATABASES,
+        ROUTE_DATABASE,        ROUTE_ROTATIONS,      ROUTE_ROTATION,     ROUTE_APPLY,
+        ROUTE_STATE,           ROUTE_PROJECT_SHARES,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)

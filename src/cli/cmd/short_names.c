@@ -525,10 +525,3 @@ bool project_has_rollout(const struct options *o, const json_t *rollout)
             return true;
     return false;
 }
-
-bool project_has_service(const struct options *o, const json_t *service)
-{
-    bool lists_instances = o->n_args > 1;
-    return lists_instances || contains(json_object_get(o->project_record, "services"),
-                                       jsonr_get_text(service, "name"));
-}

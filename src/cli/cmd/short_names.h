@@ -20,4 +20,3 @@ void short_names_expand_changes(const struct options *o, struct buf *json);
 /* Values for verb_names.keeps: true if an item of a list belongs to the selected project. */
 bool project_has_rule(const struct options *o, const json_t *schema_or_guard);
 bool project_has_rollout(const struct options *o, const json_t *rollout);
-bool project_has_service(const struct options *o, const json_t *service);

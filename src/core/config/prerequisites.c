@@ -13,6 +13,7 @@
 #include "core/flag/flag.h"
 #include "core/flagset/flagset.h"
 #include "core/flagset/segment.h"
+#include "core/project/share.h"
 
 struct level {
     struct span name;
@@ -40,7 +41,8 @@ struct prerequisite_checker {
     struct level *levels; /* the environments seen so far */
     /* The environments in which prerequisites and shared rules are looked up. */
     struct level *scope;
-    bool all_loaded; /* true once `levels` holds every environment that has a record */
+    struct span project; /* of the flag that is being written, or empty */
+    bool all_loaded;     /* true once `levels` holds every environment that has a record */
     uint64_t scopes;
     size_t work;
     /* True if this write changes the inheritance between environments, and gives a new ancestor or
@@ -213,6 +215,14 @@ static void push_references(struct prerequisite_checker *c, const struct fval *v
     }
 }
 
+/* The project reads such a segment wherever it reads its own flags. Its owner may also define it in
+ * environments that the project cannot see. */
+static bool is_shared_with_project(struct prerequisite_checker *c, struct span segment)
+{
+    struct share s = { project_name_of(segment), c->project, SHARE_SEGMENT, segment, false };
+    return c->project.len && share_is_live(c->kv, s, &c->scratch);
+}
+
 /* True if the caller may not read the shared rule `first`, or a rule that it refers to. */
 static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
 {
@@ -224,7 +234,8 @@ static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
             if (exceeds_budget(c, 16 + name.len))
                 return true;
             struct span key = segment_key(&c->scratch, l->name, name);
-            if (!l->flags_readable && kv_get(c->kv, key, 0) && !may_read(c, key, SPAN_NONE))
+            if (!l->flags_readable && kv_get(c->kv, key, 0) && !may_read(c, key, SPAN_NONE) &&
+                !is_shared_with_project(c, name))
                 return deny(c, "segment", name, l->name);
             long at = find_rule(c, l, name);
             if (at < 0 || l->seen_in[at] == c->scopes)
@@ -444,6 +455,7 @@ static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *p
                           struct config_error *f)
 {
     enum reference_kind kind;
+    c->project = SPAN_NONE;
     if (c->txn && span_starts(put->key, keys_prefix(KEYS_ENV))) {
         const struct level *own = load_levels(c, span_from(put->key, keys_prefix(KEYS_ENV).len));
         return link_is_denied(c, own, is_self_or_descendant, is_new_ancestor) ||
@@ -455,6 +467,8 @@ static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *p
     if (exceeds_budget(c, 0))
         return true;
     struct level *own = load_levels(c, f->environment);
+    if (may_read(c, project_record_key(project_name_of(f->key), &c->scratch), SPAN_NONE))
+        c->project = project_name_of(f->key);
     if (!set_scope(c, is_relative, own))
         return false;
     return kind == LINK_RULE ? flagset_is_denied(c, put->value, own)

@@ -7,6 +7,7 @@
 #include "core/config/change/share.h"
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
+#include "core/config/sharing.h"
 #include "core/project/plan.h"
 #include "core/project/words.h"
 
@@ -254,7 +255,7 @@ const char *project_reference_error(const struct config_callbacks *world, const 
     struct reference_check c = { .world = world, .kv = kv, .arena = arena };
     config_split_key(x->key, &c.environment, &c.name);
     config_for_each_reference(x->value, x->type, arena, check_reference, &c);
-    return c.error;
+    return c.error ? c.error : sharing_reference_error(kv, x, arena);
 }
 
 /* ---- the number of schemas ---- */

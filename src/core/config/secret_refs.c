@@ -10,6 +10,7 @@
 #include "core/config/check_int.h"
 #include "core/config/guard/links.h"
 #include "core/config/project.h"
+#include "core/config/sharing.h"
 
 enum { NAME_SHOWN_MAX = 80 };
 
@@ -233,10 +234,21 @@ static struct span project_folder(const struct written_config *k, const struct s
                                                                                   : SPAN_NONE;
 }
 
+/* True if another project shares the secret with the config's. *why is set if the use is wrong. */
+static bool is_shared(const struct written_config *k, const struct secret_use *u, const char **why)
+{
+    return !u->external && k->project.name.len &&
+           sharing_judge_secret_use(k->c->kv, &k->project, u->name_space, u->path, k->reader,
+                                    k->c->scratch, why);
+}
+
 /* Returns true if the write was refused. */
 static bool check_reach(const struct written_config *k, const struct secret_use *u)
 {
     struct span folder = project_folder(k, u), project = k->project.name;
+    const char *why;
+    if (is_shared(k, u, &why))
+        return why && report(k, u, true, ERR_REFERENCE_INVALID, why);
     if (span_equal(folder, k->reader))
         return false;
     if (project_has(k->project.environments, folder))
@@ -309,7 +321,8 @@ static const char *suggest_namespace(const struct written_config *k, const struc
 /* An environment that the project does not list, such as "default", has no folder. */
 static bool lacks_folder(const struct written_config *k, const struct secret_use *u)
 {
-    return span_equal(project_folder(k, u), k->reader) &&
+    const char *why;
+    return (span_equal(project_folder(k, u), k->reader) || is_shared(k, u, &why)) &&
            !project_has(k->project.environments, k->reader);
 }
 

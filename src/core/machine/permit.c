@@ -413,5 +413,7 @@ enum err machine_permits(const struct machine *m, const struct request *r)
     enum err e = rules[r->type] && !r->goal ? rules[r->type](m, r) : admin(m, r);
     if (e == ERR_PERMISSION_DENIED && r->goal && machine_owner_may(m, r))
         return ERR_OK;
+    if (e == ERR_PERMISSION_DENIED && machine_owner_may_share(m, r))
+        return login(m, r);
     return e == ERR_OK && r->plain ? machine_authorize_raw_request(m, r) : e;
 }

@@ -4,6 +4,7 @@
 #include "core/keys/keys.h"
 #include "core/machine/shared.h"
 #include "core/project/review.h"
+#include "core/project/share.h"
 
 /* ---- what an owner may do ---- */
 
@@ -68,6 +69,14 @@ bool machine_owner_may(const struct machine *m, const struct request *r)
         return false;
     struct span project = r->type == REQUEST_TXN ? project_of_key(m, g) : project_of_member(g);
     return project.len && is_owner(m, r->author, project) && !gains_git_key(m, g, project);
+}
+
+bool machine_owner_may_share(const struct machine *m, const struct request *r)
+{
+    if (m->level < MACHINE_LEVEL_0_5 || r->type != REQUEST_TXN || r->plain || r->goal)
+        return false;
+    struct span project = share_owner_of_txn(&r->txn);
+    return project.len && is_owner(m, r->author, project);
 }
 
 /* ---- what nobody may do ---- */
@@ -239,6 +248,7 @@ void machine_follow_projects(struct machine *m, const struct command *c,
             continue;
         projects |= span_starts(key, records);
         environments |= span_starts(key, keys_prefix(KEYS_ENV));
+        environments |= m->level >= MACHINE_LEVEL_0_5 && span_starts(key, keys_prefix(KEYS_SHARE));
         disables |= span_starts(key, keys_prefix(KEYS_DISABLED));
     }
     if (disables && m->level >= MACHINE_LEVEL_0_4) /* Sessions are dated by the auth revision. */

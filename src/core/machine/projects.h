@@ -4,6 +4,8 @@
 
 /* True if the request's goal only changes a member or key of a project that its author owns. */
 bool machine_owner_may(const struct machine *m, const struct request *r);
+/* True if the request only gives or ends shares of a project that its author owns. */
+bool machine_owner_may_share(const struct machine *m, const struct request *r);
 /* Refuses a change of a project's role (ERR_PROJECT_OBJECT) or a group's (ERR_GROUP_ROLE), and the
  * removal of a project's last owner (ERR_LAST_OWNER). */
 enum err machine_check_projects(const struct machine *m, const struct request *r,

@@ -3,6 +3,7 @@
 #include "core/project/derive.h"
 #include "base/format.h"
 #include "core/project/review.h"
+#include "core/project/share.h"
 
 void derive_allow_key(struct deriver *d, enum auth_right right, struct span key)
 {
@@ -128,6 +129,7 @@ static struct auth_permissions derive(const struct kv *kv, bool has_0_5, struct 
         derive_app(&d, role.environment);
     else
         derive_team(&d, role.kind);
+    share_derive(&d, role.kind);
     derive_allow_key(&d, AUTH_READ, project_record_key(p.name, arena));
     derive_allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_ENV));
     struct auth_permission *items = ARENA_ARRAY(arena, struct auth_permission, d.list.n);

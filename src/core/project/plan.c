@@ -6,6 +6,7 @@
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
 #include "core/project/review.h"
+#include "core/project/share.h"
 #include "core/secret/secret.h"
 #include "wire/json/json.h"
 
@@ -318,5 +319,6 @@ enum err project_plan_delete(const struct kv *kv, const struct auth *auth, struc
     delete_if_there(&b, project_guard_key(name, arena));
     *out = (struct project_plan){ .txn = finish(&b),
                                   .detail = find_stranded_key(kv, auth, name, NULL, arena) };
+    shares_end_all(kv, name, &out->txn, arena);
     return out->detail ? ERR_PROJECT_CONFLICT : ERR_OK;
 }

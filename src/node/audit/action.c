@@ -3,6 +3,7 @@
 #include "core/config/change/segments.h"
 #include "node/audit/action.h"
 #include "api/rest/access/project.h"
+#include "api/rest/access/share.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/secret/database.h"
 #include "base/format.h"
@@ -283,6 +284,18 @@ static const char *project_action(struct action *a, const struct project_request
     return PICK(by_verb, p->verb);
 }
 
+static const char *share_action(struct action *a, const struct rest_call *rest)
+{
+    const struct share *s = &rest->share->share;
+    a->n = 0;
+    a->object = ARENA_JOIN(a->arena, span_text(share_kind_words[s->kind]), SPAN(" "), s->name);
+    a->environment = SPAN_NONE;
+    a->project = s->owner;
+    a->names_project = true;
+    a->tail = ARENA_JOIN(a->arena, SPAN(" with project "), s->reader);
+    return rest->deletes ? "share.delete" : "share.create";
+}
+
 static const char *database_action(struct action *a, const struct database_request *q,
                                    bool proposed)
 {
@@ -341,6 +354,8 @@ static const char *route_action(struct action *a, const struct call *call, bool 
     int route = rest ? rest->route : -1;
     if (route >= ROUTE_PROJECT && route <= ROUTE_PROJECT_KEYS && rest->project)
         return project_action(a, rest->project);
+    if (route == ROUTE_PROJECT_SHARES && rest->share && rest->share->share.name.len)
+        return share_action(a, rest);
     if (route >= ROUTE_DATABASES && route <= ROUTE_ROTATION && rest->database)
         return database_action(a, rest->database, proposed);
     if (rest && rest->secret)

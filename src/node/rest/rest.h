@@ -13,6 +13,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply);
 
 /* Projects, and their members and keys. */
 void projects_handle_rest(struct call *call);
+void shares_handle_rest(struct call *call);
 void apply_handle_rest(struct call *call);
 void directories_handle_rest(struct call *call);
 

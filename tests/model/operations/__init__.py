@@ -1,8 +1,10 @@
 """Importing this package fills the table of operations."""
 from model.operations import (access, configs, directories, emergencies,
                               flag_environments, flag_writes, flags,
-                              large, public, restore, reviews, secrets, segments, settings, waiting)
+                              large, public, restore, reviews, secrets, segments, settings,
+                              shares, waiting)
 
 __all__ = ["access", "configs", "directories", "emergencies",
            "flag_environments", "flag_writes", "flags",
-           "large", "public", "restore", "reviews", "secrets", "segments", "settings", "waiting"]
+           "large", "public", "restore", "reviews", "secrets", "segments", "settings",
+           "shares", "waiting"]

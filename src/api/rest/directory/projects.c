@@ -1,5 +1,6 @@
 /* Plans the changes of projects, and what they mean for environments and members. */
 #include "api/rest/directory/directory_int.h"
+#include "base/check.h"
 #include "core/mount/mount.h"
 
 static bool is_deleted(const struct directory *d, struct span project)
@@ -48,12 +49,22 @@ static bool imply_environment(struct directory *d, struct managed_object x)
     return true;
 }
 
+static void add_deletions(struct directory *d, const struct kv_delete *del)
+{
+    struct kv_range range = { .key = del->key, .range_end = del->range_end, .keys_only = true };
+    struct kv_range_result found;
+    CHECK(kv_range(d->kv, &range, &d->scratch, &found) == ERR_OK);
+    for (size_t i = 0; i < found.n; i++)
+        directory_add_write(
+            d, (struct change){ arena_copy(&d->scratch, kv_key(found.items[i])), .deletes = true });
+}
+
 static void add_writes(struct directory *d, const struct kv_txn *txn)
 {
     for (const struct kv_op *op = txn->success; op < txn->success + txn->n_success; op++) {
         struct managed_object x;
         if (op->type == KV_OP_DELETE) {
-            directory_add_write(d, (struct change){ op->del.key, .deletes = true });
+            add_deletions(d, &op->del);
             continue;
         }
         if (directory_object_of_key(op->put.key, &x) && x.kind == KIND(ENVIRONMENT)) {
@@ -181,7 +192,7 @@ bool directory_plan_projects(struct directory *d)
 
 void directory_guard_projects(const struct directory *d, struct change_set *c)
 {
-    static const enum keys_prefix_id read[] = { KEYS_PROJECT, KEYS_ENV, KEYS_ACCOUNT };
+    static const enum keys_prefix_id read[] = { KEYS_PROJECT, KEYS_ENV, KEYS_ACCOUNT, KEYS_SHARE };
     struct kv_compare no_put = { .key = SPAN(MOUNT_TABLE_VERSION),
                                  .target = KV_IF_MOD,
                                  .result = KV_IF_LESS,

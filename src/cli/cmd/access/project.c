@@ -7,6 +7,7 @@
 #include "cli/cmd/access/project_key.h"
 #include "cli/cmd/access/project_leaver.h"
 #include "cli/cmd/access/project_review.h"
+#include "cli/cmd/access/project_share.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -351,6 +352,7 @@ static const struct cli_verb project_verbs[] = {
       .text = "revoke a key", .would = "revoke key $3 of project $2" },
     { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
       .names = { NAMES_PROJECT, .arg = 2 }, .print = project_print_keys, .text = "list the keys" },
+    PROJECT_SHARE_VERBS,
     { HISTORY_VERB("[PROJECT]"), .names = { NAMES_PROJECT, .arg = 1 } },
     { 0 },
 };

@@ -8,7 +8,7 @@
 #include "core/config/change/draft_int.h"
 #include "core/config/change/segments.h"
 #include "core/config/guard/impact.h"
-#include "core/project/project.h"
+#include "core/project/share.h"
 #include "core/rollout/rollout.h"
 
 /* ---- users ---- */
@@ -283,12 +283,18 @@ const char *draft_describe_tally(const struct draft_tally *tally, size_t given, 
     return arena_take_text(arena, &b);
 }
 
-/* Only a change of what belongs to no project, or is shared, can reach another project. */
-static bool may_reach_other_projects(const struct change_set *c, const struct kv *kv)
+/* Spares the analysis for another project's change, unless that touches what it shares. */
+static bool may_reach(const struct change_set *c, const struct kv *kv, struct span project,
+                      struct arena *arena)
 {
-    for (const struct change *x = c->items; x < c->items + c->n; x++)
-        if (!project_exists(kv, project_name_of(change_subject_of(x->key).name)))
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        struct change_subject s = change_subject_of(x->key);
+        struct share share = { project_name_of(s.name), project,
+                               share_kind_parse(span_text(s.kind)), s.name, false };
+        if (!project_exists(kv, share.owner) ||
+            (share.kind < SHARE_KINDS && share_is_live(kv, share, arena)))
             return true;
+    }
     return false;
 }
 
@@ -298,7 +304,7 @@ bool draft_needs_review_of_project(const struct change_set *set, const struct kv
     if (d->changes->n > TXN_CHANGES_MAX || !kv_get(kv, project_guard_key(project, arena), 0))
         return false;
     struct change_set c = draft_stored_changes(set, d, arena);
-    if (!may_reach_other_projects(&c, kv))
+    if (!may_reach(&c, kv, project, arena))
         return false;
     c.ignores_values |= d->state == DRAFT_PUBLISHED; /* Its values are the stored ones by now. */
     const struct guard_review *r = guard_find_demands(&c, kv, GUARD_APPROVALS, arena).reviews;

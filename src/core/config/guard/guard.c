@@ -311,12 +311,26 @@ static void add_candidate(struct impact *m, struct span name, struct arena *scra
         push_candidate(m, p);
 }
 
-static void add_project_guard(struct impact *m, struct span project, struct arena *scratch)
+static struct parsed_guard *find_project_guard(struct impact *m, struct span project,
+                                               struct arena *scratch)
 {
     struct parsed_guard *p =
         find_parsed(m, ARENA_JOIN(scratch, SPAN(PROJECT_GUARD_PREFIX), project), scratch);
-    if (p && p->guard.project.len)
+    return p && p->guard.project.len ? p : NULL;
+}
+
+static void add_project_guard(struct impact *m, struct span project, struct arena *scratch)
+{
+    struct parsed_guard *p = find_project_guard(m, project, scratch);
+    if (p)
         push_candidate(m, p);
+}
+
+bool guard_of_project_applies(struct impact *m, struct span project, struct span environment,
+                              struct arena *scratch)
+{
+    const struct parsed_guard *p = find_project_guard(m, project, scratch);
+    return p && guard_applies_to(&p->guard, environment);
 }
 
 /* Adds the overlapping guards whose names are no prefix of the config's name. */
@@ -450,7 +464,8 @@ bool guard_walk_next(struct guard_iterator *w)
         const struct jdoc *environments = p->guard.environments;
         impact_analysis_consume_cpu_budget(
             m, IMPACT_LOOKUP_COST + (environments ? MATCH_COST * environments->n : 0));
-        if (!guard_covers(m, &p->guard, p->name, v, w->arena))
+        if (!guard_covers(m, &p->guard, p->name, v, w->arena) ||
+            (p->guard.project.len && guard_yields_to_owner(m, v, w->arena)))
             continue;
         w->at = p;
         w->name = p->name;

@@ -91,6 +91,8 @@ struct impact_value {
      * visited twice. */
     bool traced;
     bool queued;
+    /* Caches whether the value changes only through other projects' shares (shared.c). */
+    enum { THROUGH_SHARES_UNKNOWN, THROUGH_SHARES_NO, THROUGH_SHARES_YES } through_shares;
     struct impact_value *next, *next_queued, *same_hash;
 };
 
@@ -352,6 +354,20 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_iterator 
  * check m->over, which means that a limit was exceeded and the result is unreliable. */
 bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, struct impact *m,
                                    struct arena *arena, struct config_error *out);
+
+/* True if the project has a guard that applies in the environment. Call it only from an active
+ * guard_iterator. */
+bool guard_of_project_applies(struct impact *m, struct span project, struct span environment,
+                              struct arena *scratch);
+
+/* ---- shared.c ---- */
+
+struct share;
+/* Fills in all but the reader. Returns false unless `v` is a config or segment of a project. */
+bool impact_value_as_share(const struct impact_value *v, struct share *out);
+/* True if the guard of v's project does not apply, because `v` changes only through what other
+ * projects share with it, and their review governs that change. */
+bool guard_yields_to_owner(struct impact *m, const struct impact_value *v, struct arena *scratch);
 
 /* ---- draft_permissions.c ---- */
 

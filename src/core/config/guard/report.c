@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/config/change/segments.h"
 #include "core/config/guard/impact.h"
+#include "core/project/share.h"
 
 enum {
     DEPENDENTS_LISTED_MAX = 100,  /* most dependent values listed per environment */
@@ -27,6 +28,10 @@ struct reached_environment {
     const struct impact_value *inherited[INHERITED_LISTED_MAX];
     size_t n_inherited;
     bool more_inherited;
+    struct reached_reader {
+        struct span project;
+        struct reached_reader *next;
+    } * readers;
 };
 
 bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator)
@@ -84,6 +89,34 @@ static void add_inherited(const struct impact *m, struct reached_environment *e,
         e->more_inherited = true;
 }
 
+/* Notes the projects with which the value is shared, if they have its environment. */
+static void add_readers(struct impact *m, struct reached_environment *e,
+                        const struct impact_value *v, struct arena *arena, struct arena *scratch)
+{
+    struct share own;
+    struct project reader;
+    if (!impact_value_as_share(v, &own) ||
+        !kv_has_keys(m->kv, keys_prefix(KEYS_SHARE), keys_prefix_end(KEYS_SHARE)) ||
+        !impact_caller_may_read_key(m, project_record_key(own.owner, scratch)))
+        return;
+    struct shares all = shares_given(m->kv, own.owner, scratch);
+    impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST + 8 * all.n);
+    for (size_t i = 0; i < all.n && !m->over; i++) {
+        const struct share *s = &all.items[i];
+        if (s->ended || s->kind != own.kind || !span_equal(s->name, own.name))
+            continue;
+        struct reached_reader **at = &e->readers;
+        while (*at && !span_equal((*at)->project, s->reader))
+            at = &(*at)->next;
+        impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
+        if (*at || !project_load(m->kv, s->reader, scratch, &reader) ||
+            !project_has(reader.environments, v->environment->name))
+            continue;
+        *at = ARENA_NEW(arena, struct reached_reader);
+        (*at)->project = s->reader;
+    }
+}
+
 static void add_value(struct impact *m, struct reached_environment *e, const struct impact_value *v,
                       struct arena *arena, struct arena *scratch)
 {
@@ -98,6 +131,7 @@ static void add_value(struct impact *m, struct reached_environment *e, const str
             guarded = true;
         }
     }
+    add_readers(m, e, v, arena, scratch);
     if (guarded && inherits_anew(v))
         add_inherited(m, e, v, readable);
     if (!v->dependent || !readable)
@@ -180,6 +214,12 @@ static void write_environment(struct jsonw *w, struct span name,
     }
     jsonw_array_end(w);
     jsonw_put_bool_if_set(w, "more_dependents", e->more_dependents);
+    if (e->readers) {
+        jsonw_put_array(w, "shared_with");
+        for (const struct reached_reader *r = e->readers; r; r = r->next)
+            jsonw_text(w, r->project);
+        jsonw_array_end(w);
+    }
     if (e->n_inherited || e->more_inherited)
         write_inherited(w, e);
     jsonw_object_end(w);

@@ -1,0 +1,362 @@
+/* Plans to give and end shares, and checks the references that go through them. */
+#include "core/config/sharing.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/config/config_int.h"
+#include "core/config/secret_refs.h"
+#include "core/rollout/rollout.h"
+
+enum { SWEPT_MAX = 16 }; /* ended shares that one write removes once nothing refers to them */
+
+/* ---- the references of a shared config ---- */
+
+struct reference_check {
+    const struct kv *kv;
+    const struct share *share;
+    struct arena *arena;
+    const char *error;
+};
+
+/* A reference is resolved with its reader's permissions, so what is not shared cannot leak. But the
+ * reader's application could not start. */
+static bool reader_can_follow(const struct reference_check *c, const struct reference *r)
+{
+    struct share target = { project_name_of(r->key), c->share->reader, SHARE_CONFIG, r->key,
+                            false };
+    if (r->secret) {
+        if (!span_starts(r->key, SPAN(SECRET_ENV_FOLDER)))
+            return false;
+        target.owner = r->name_space;
+        target.kind = SHARE_SECRET;
+        target.name = span_from(r->key, strlen(SECRET_ENV_FOLDER));
+    } else if (r->environment.len && !span_is(r->environment, PROJECT_BASE)) {
+        return false;
+    } else if (span_starts(r->key, SPAN(PROJECT_SHARED_PREFIX))) {
+        return true;
+    }
+    return span_equal(target.owner, target.reader) || share_is_live(c->kv, target, c->arena);
+}
+
+static void check_reference(void *context, const struct reference *r)
+{
+    struct reference_check *c = context;
+    if (!c->error && !reader_can_follow(c, r))
+        c->error = arena_format(c->arena,
+                                "project %.*s could not read %.*s, because it refers to ${%.*s}; "
+                                "share that too and name no environment in the reference, or copy "
+                                "the value",
+                                SPAN_ARG(c->share->reader), SPAN_ARG(c->share->name),
+                                SPAN_ARG(utf8_truncate(r->text, CONFIG_KEY_MAX)));
+}
+
+static const char *check_value(const struct kv *kv, const struct share *s, struct span value,
+                               uint8_t type, struct arena *arena)
+{
+    struct reference_check c = { kv, s, arena, NULL };
+    config_for_each_reference(value, type, arena, check_reference, &c);
+    return c.error;
+}
+
+static bool reaches(const struct kv *kv, struct span project, struct span environment,
+                    struct arena *arena)
+{
+    struct project p;
+    return project_load(kv, project, arena, &p) &&
+           project_scope_find(project_scope(kv, &p, arena), environment);
+}
+
+const char *sharing_reference_error(const struct kv *kv, const struct change *x,
+                                    struct arena *arena)
+{
+    struct span environment, name;
+    config_split_key(x->key, &environment, &name);
+    struct shares all = shares_given(kv, project_name_of(name), arena);
+    for (size_t i = 0; i < all.n; i++) {
+        const struct share *s = &all.items[i];
+        if (s->ended || s->kind != SHARE_CONFIG || !span_equal(s->name, name))
+            continue;
+        const char *why = check_value(kv, s, x->value, x->type, arena);
+        if (why && reaches(kv, s->reader, environment, arena))
+            return why;
+    }
+    return NULL;
+}
+
+/* ---- references to a shared secret ---- */
+
+bool sharing_judge_secret_use(const struct kv *kv, const struct project *reader, struct span owner,
+                              struct span path, struct span environment, struct arena *arena,
+                              const char **why)
+{
+    struct span folder = span_cut(&path, '/');
+    struct span meant = secret_ref_path(kv, owner, SPAN(SECRET_ENV_FOLDER), environment, arena);
+    *why = NULL;
+    if (!share_is_live(kv, (struct share){ owner, reader->name, SHARE_SECRET, path, false }, arena))
+        return false;
+    if (!span_equal(folder, span_cut(&meant, '/'))) {
+        *why = arena_format(arena,
+                            "would give environment %.*s a secret of %.*s; write "
+                            "${secret:%.*s/@env/PATH#FIELD}, which follows the environment",
+                            SPAN_ARG(environment), SPAN_ARG(folder), SPAN_ARG(owner));
+        return true;
+    }
+    const struct project_environment *e =
+        project_scope_find(project_scope(kv, reader, arena), environment);
+    if (e && e->listed &&
+        !project_has(share_environments(kv, owner, reader, SHARE_SECRET, arena), folder))
+        *why = arena_format(arena,
+                            "is not shared in environment %.*s: project %.*s does not have it, or "
+                            "reviews it while project %.*s does not; set another value there",
+                            SPAN_ARG(environment), SPAN_ARG(owner), SPAN_ARG(reader->name));
+    return true;
+}
+
+/* ---- finding out whether a share is in use ---- */
+
+struct use_search {
+    const struct config_callbacks *world;
+    const struct kv *kv;
+    const struct share *share;
+    struct arena *arena;
+    const char *found; /* says what uses the share, without the names that are the reader's */
+};
+
+static bool visit_referrer(void *context, struct span key)
+{
+    struct use_search *u = context;
+    struct share through = { .reader = u->share->reader, .kind = SHARE_CONFIG };
+    enum reference_kind kind;
+    struct span environment;
+    if (u->found || !link_parse_store_key(key, &kind, &environment, &through.name))
+        return !u->found;
+    through.owner = project_name_of(through.name);
+    if (span_equal(through.owner, through.reader))
+        u->found = arena_format(u->arena, "in environment %.*s", SPAN_ARG(environment));
+    else if (kind == LINK_CONFIG && share_is_live(u->kv, through, u->arena))
+        u->found =
+            span_equal(through.owner, u->share->owner)
+                ? arena_format(u->arena, "through the shared config %.*s", SPAN_ARG(through.name))
+                : "through a config of another project";
+    return !u->found;
+}
+
+static void search_links(struct use_search *u, enum reference_kind kind, bool exactly,
+                         struct span place, struct span name)
+{
+    if (u->world->links)
+        links_for_each_referrer(u->world->links, kind, exactly, place, name, u->arena,
+                                visit_referrer, u);
+}
+
+/* The index of references does not cover the new values of running rollouts. Any mention of the
+ * name counts there. */
+static void search_rollouts(struct use_search *u)
+{
+    const struct rollout_set *set =
+        u->world->rollouts ? rollout_get_rollouts_still_in_effect(u->world->rollouts) : NULL;
+    for (size_t i = 0; set && i < set->n; i++) {
+        const struct rollout *r = set->items[i];
+        for (size_t k = 0; k < r->plan.n_changes; k++) {
+            struct keys_buffer buffer;
+            struct span key = r->plan.changes[k].key;
+            const struct kv_version *v =
+                kv_get(u->kv, rollout_build_staged_value_key(r->id, false, key, &buffer), 0);
+            if (v && span_contains(kv_value(v), u->share->owner) &&
+                span_contains(kv_value(v), u->share->name))
+                visit_referrer(u, key);
+        }
+    }
+}
+
+/* Returns words that say where the reader uses the share, or NULL. */
+static const char *find_use(const struct config_callbacks *world, const struct kv *kv,
+                            const struct share *s, struct arena *arena)
+{
+    struct use_search u = { world, kv, s, arena, NULL };
+    struct project reader;
+    if (!project_load(kv, s->reader, arena, &reader))
+        return NULL;
+    struct project_scope scope = project_scope(kv, &reader, arena);
+    if (s->kind == SHARE_SECRET)
+        search_links(&u, LINK_SECRET, false, s->owner,
+                     ARENA_JOIN(arena, SPAN(SECRET_ENV_FOLDER), s->name));
+    for (size_t i = 0; i < scope.n && !u.found; i++) {
+        struct span place = scope.items[i].name;
+        if (s->kind == SHARE_SECRET)
+            search_links(&u, LINK_SECRET, false, s->owner,
+                         ARENA_JOIN(arena, place, SPAN("/"), s->name));
+        else
+            search_links(&u, s->kind == SHARE_CONFIG ? LINK_CONFIG : LINK_RULE, false, place,
+                         s->name);
+        if (s->kind == SHARE_CONFIG)
+            search_links(&u, LINK_CONFIG, true, place, s->name);
+    }
+    search_rollouts(&u);
+    return u.found;
+}
+
+/* ---- plans ---- */
+
+static struct kv_op put_share(const struct share *s, struct span value, struct arena *arena)
+{
+    return (struct kv_op){ .type = KV_OP_PUT,
+                           .put = { .key = share_key(s, arena), .value = value, .type = KV_JSON } };
+}
+
+static struct kv_op delete_share(const struct share *s, struct arena *arena)
+{
+    return (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = share_key(s, arena) } };
+}
+
+static struct kv_compare record_unchanged(const struct kv *kv, struct span project,
+                                          struct arena *arena)
+{
+    struct span key = project_record_key(project, arena);
+    const struct kv_version *v = kv_get(kv, key, 0);
+    return mod_revision_equals(key, v ? v->mod_revision : 0);
+}
+
+/* Builds the transaction of `first`, which also removes ended shares that are no longer needed. */
+static struct kv_txn build_txn(const struct config_callbacks *world, const struct kv *kv,
+                               const struct share *s, struct kv_op first, struct arena *arena)
+{
+    struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 3);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 1 + SWEPT_MAX);
+    struct shares all = shares_given(kv, s->owner, arena);
+    struct span own = share_key(s, arena);
+    size_t n = 1, examined = 0;
+    compares[0] = record_unchanged(kv, s->owner, arena);
+    compares[1] = record_unchanged(kv, s->reader, arena);
+    compares[2] = config_prefix_unchanged(kv, KEYS_SHARE);
+    ops[0] = first;
+    for (size_t i = 0; i < all.n && examined < SWEPT_MAX; i++) {
+        const struct share *old = &all.items[i];
+        examined += old->ended;
+        if (old->ended && !span_equal(share_key(old, arena), own) &&
+            !find_use(world, kv, old, arena))
+            ops[n++] = delete_share(old, arena);
+    }
+    return (struct kv_txn){ .compares = compares, .n_compares = 3, .success = ops, .n_success = n };
+}
+
+static enum err fail(struct share_plan *out, enum err e, const char *detail)
+{
+    out->detail = detail;
+    return e;
+}
+
+/* Checks that the object exists somewhere, and that the reader can resolve it wherever it does. */
+static enum err check_object(const struct kv *kv, const struct share *s,
+                             const struct project *reader, struct arena *arena,
+                             struct share_plan *out)
+{
+    struct project_scope scope = project_scope(kv, reader, arena);
+    bool exists = false;
+    for (size_t i = 0; i < scope.n; i++) {
+        const struct kv_version *v = kv_get(kv, share_object_key(s, scope.items[i].name, arena), 0);
+        exists |= v != NULL;
+        if (v && s->kind == SHARE_CONFIG &&
+            (out->detail = check_value(kv, s, kv_value(v), v->type, arena)))
+            return ERR_PROJECT_CONFLICT;
+    }
+    if (exists)
+        return ERR_OK;
+    return fail(out, ERR_NOT_FOUND,
+                arena_format(arena,
+                             "project %.*s has no %s %.*s in an environment of project %.*s; give "
+                             "the exact name of one",
+                             SPAN_ARG(s->owner), share_kind_words[s->kind], SPAN_ARG(s->name),
+                             SPAN_ARG(s->reader)));
+}
+
+static const char *check_limits(const struct kv *kv, const struct share *s, struct arena *arena)
+{
+    struct shares received = shares_received(kv, s->reader, arena);
+    size_t others = 0;
+    for (size_t i = 0; i < received.n; i++)
+        others += !span_equal(received.items[i].owner, s->owner) &&
+                  (!i || !span_equal(received.items[i].owner, received.items[i - 1].owner));
+    if (others >= SHARE_OWNERS_MAX)
+        return arena_format(arena, "at most 100 projects can share with project %.*s",
+                            SPAN_ARG(s->reader));
+    return shares_given(kv, s->owner, arena).n < SHARES_MAX
+               ? NULL
+               : "a project gives at most 1,000 shares; end one with confman project unshare";
+}
+
+static const char *describe_withheld(const struct kv *kv, const struct share *s,
+                                     const struct project *reader, struct arena *arena)
+{
+    struct project_names common = share_environments(kv, s->owner, reader, SHARE_CONFIG, arena);
+    struct project_names served = share_environments(kv, s->owner, reader, s->kind, arena);
+    struct buf b;
+    if (served.n == common.n)
+        return NULL;
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < common.n; i++)
+        if (!project_has(served, common.items[i]))
+            buf_format(&b, "%s%.*s", b.len ? ", " : "it is not shared in ",
+                       SPAN_ARG(common.items[i]));
+    buf_format(&b, ", where project %.*s has a review and project %.*s has none",
+               SPAN_ARG(s->owner), SPAN_ARG(s->reader));
+    return arena_take_text(arena, &b);
+}
+
+enum err sharing_plan_give(const struct config_callbacks *world, const struct kv *kv,
+                           const struct share *s, struct arena *arena, struct share_plan *out)
+{
+    struct project reader;
+    struct share stored = *s;
+    *out = (struct share_plan){ .detail = NULL };
+    if (!project_load(kv, s->reader, arena, &reader))
+        return fail(out, ERR_PROJECT_NOT_FOUND,
+                    arena_format(arena, "there is no project %.*s to share with; check its name",
+                                 SPAN_ARG(s->reader)));
+    enum err e = check_object(kv, s, &reader, arena, out);
+    if (e != ERR_OK)
+        return e;
+    out->warning = describe_withheld(kv, s, &reader, arena);
+    if (!share_environments(kv, s->owner, &reader, s->kind, arena).n)
+        return fail(out, ERR_PROJECT_CONFLICT,
+                    out->warning ? out->warning
+                                 : arena_format(arena,
+                                                "projects %.*s and %.*s have no environment of the "
+                                                "same name, so nothing could be read",
+                                                SPAN_ARG(s->owner), SPAN_ARG(s->reader)));
+    bool has_record = share_load(kv, &stored, arena);
+    if (!has_record && (out->detail = check_limits(kv, s, arena)))
+        return ERR_PROJECT_CONFLICT;
+    if (!has_record || stored.ended)
+        out->txn = build_txn(world, kv, s, put_share(s, SPAN("{}"), arena), arena);
+    return ERR_OK;
+}
+
+enum err sharing_plan_end(const struct config_callbacks *world, const struct kv *kv,
+                          const struct share *s, bool forced, struct arena *arena,
+                          struct share_plan *out)
+{
+    const char *what =
+        arena_format(arena, "the %s %.*s", share_kind_words[s->kind], SPAN_ARG(s->name));
+    *out = (struct share_plan){ .detail = NULL };
+    if (!share_is_live(kv, *s, arena))
+        return fail(out, ERR_NOT_FOUND,
+                    arena_format(arena,
+                                 "project %.*s does not share %s with project %.*s; see confman "
+                                 "project shares",
+                                 SPAN_ARG(s->owner), what, SPAN_ARG(s->reader)));
+    const char *use = find_use(world, kv, s, arena);
+    if (use && !forced)
+        return fail(out, ERR_PROJECT_CONFLICT,
+                    arena_format(arena,
+                                 "project %.*s uses %s %s; ask its members to remove the reference "
+                                 "first, or break it with --force or ?force=true",
+                                 SPAN_ARG(s->reader), what, use));
+    if (use)
+        out->warning = arena_format(arena, "project %.*s still refers to %s %s, and cannot read it",
+                                    SPAN_ARG(s->reader), what, use);
+    bool keeps_record = use && s->kind != SHARE_SECRET;
+    out->txn = build_txn(
+        world, kv, s,
+        keeps_record ? put_share(s, SPAN(SHARE_ENDED), arena) : delete_share(s, arena), arena);
+    return ERR_OK;
+}

@@ -1,0 +1,320 @@
+"""One project shares a config, secret or segment with another. Root only creates the projects."""
+import json
+import os
+import pathlib
+import subprocess
+
+from lib.node import confman_bin, wait_until
+from lib.projects import ENVIRONMENTS, FLAG, ProjectTest, Team
+
+
+class Case(ProjectTest):
+    """shop shares with billing. Each test has objects of its own, named like the test."""
+    billing: Team
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        cls.billing = Team(cls.root, "billing")
+
+    def setUp(self):
+        self.name = self._testMethodName[5:].replace("_", "-")
+        self.owner = self.shop.rest["owner"]
+        self.theirs, self.ours = "shop/" + self.name, "billing/" + self.name
+        self.secret_ref = "${secret:shop/@env/%s#key}" % self.name
+
+    def body(self, kind, reader="billing", name=None):
+        return {"kind": kind, "name": name or self.name, "with": reader}
+
+    def share(self, kind, reader="billing", name=None):
+        return self.owner.post("projects/shop/shares", self.body(kind, reader, name))
+
+    def share_path(self, kind, reader="billing", name=None):
+        return "projects/shop/shares?kind=%s&name=%s&with=%s" % (kind, name or self.name, reader)
+
+    def secret(self, environment, name=None):
+        return "secrets/%s/%s?namespace=shop" % (environment, name or self.name)
+
+    def put_secrets(self, name=None):
+        for environment in ENVIRONMENTS:
+            self.owner.put(self.secret(environment, name), dict(data=dict(key="of " + environment)))
+
+    def change(self, key, value, environment="default"):
+        return dict(key=key, environment=environment, value=value)
+
+    def resolved(self, client, environment, key=None):
+        path = "config/%s?resolve=true&environment=%s" % (key or self.ours, environment)
+        return client.get(path)["value"]
+
+    def cli(self, team, who):
+        return self.node.cli.using(team.tokens[who], env=dict(CONFMAN_PROJECT=team.name))
+
+
+class SecretTest(Case):
+    def test_who_may_reveal_it(self):
+        self.put_secrets()
+        self.put_secrets(self.name + "-master")
+        self.billing.rest["prod"].expect(403, "GET", self.secret("prod"))
+        self.assertEqual(self.share("secret")["environments"], list(ENVIRONMENTS))
+        reveals = dict(viewer=(), ci=(), developer=("dev", "staging"), approver=ENVIRONMENTS,
+                       owner=ENVIRONMENTS, dev=("dev",), prod=("prod",))
+        for who, environments in reveals.items():
+            client = self.billing.rest[who]
+            for environment in ENVIRONMENTS:
+                with self.subTest(who=who, environment=environment):
+                    client.expect(200 if environment in environments else 403, "GET",
+                                  self.secret(environment))
+                    client.expect(403, "GET", self.secret(environment, self.name + "-master"))
+                    client.expect(403, "PUT", self.secret(environment), dict(data=dict(key="x")))
+
+    def test_members_and_ci_refer_to_it(self):
+        self.put_secrets()
+        write = "config/%s?environment=dev" % self.ours
+        self.billing.rest["developer"].expect(403, "PUT", write, dict(value=self.secret_ref))
+        self.share("secret")
+        self.cli(self.billing, "developer").must("config", "set", self.name, self.secret_ref,
+                                                 "-e", "dev")
+        ci = self.cli(self.billing, "ci")
+        ci.must("promote", self.name, "--from", "dev", "--to", "staging")
+        draft = self.billing.rest["ci"].post(
+            "drafts", dict(changes=[self.change(self.ours, self.secret_ref)]))["id"]
+        self.billing.rest["approver"].post("drafts/%d:approve" % draft, {})
+        ci.must("draft", "publish", draft)
+        for environment in ENVIRONMENTS:
+            self.assertEqual(self.resolved(self.billing.rest[environment], environment),
+                             "of " + environment)
+        self.assertIn("=of dev\n", self.cli(self.billing, "developer").must(
+            "run", "-e", "dev", "--", "env"))
+        self.assertEqual(self.owner.expect(409, "DELETE", self.secret("prod")).json["code"],
+                         "referred")
+
+    def test_ci_applies_a_directory(self):
+        self.put_secrets()
+        self.share("secret")
+        folder = os.path.join(self.node.folder, self.name)
+        os.mkdir(folder)
+        with open(os.path.join(folder, "confman.json"), "w", encoding="utf-8") as file:
+            json.dump(dict(environment="dev", configs={self.ours: self.secret_ref}), file)
+        self.cli(self.billing, "ci").must("apply", folder)
+        self.assertEqual(self.resolved(self.billing.rest["dev"], "dev"), "of dev")
+
+    def test_a_reference_stays_in_its_environment(self):
+        self.put_secrets()
+        self.share("secret")
+        answer = self.billing.rest["owner"].expect(
+            422, "PUT", "config/%s?environment=dev" % self.ours,
+            dict(value=self.secret_ref.replace("@env", "prod")))
+        self.assertIn("would give environment dev a secret of prod", answer.text)
+
+    def test_a_reviewed_one_needs_a_reviewed_reader(self):
+        lax = Team(self.root, "lax", review=[])
+        self.put_secrets()
+        share = self.share("secret", "lax")
+        self.assertEqual(share["environments"], ["dev", "staging"])
+        self.assertIn("not shared in prod", share["warning"])
+        for client in lax.rest.values():
+            client.expect(403, "GET", self.secret("prod"))
+        answer = lax.rest["owner"].expect(422, "PUT", "config/lax/a?environment=prod",
+                                          dict(value=self.secret_ref))
+        self.assertIn("is not shared in environment prod", answer.text)
+        self.root.put(lax.path, dict(review=["prod"]))
+        lax.rest["prod"].get(self.secret("prod"))
+
+    def test_unsharing_what_is_used(self):
+        self.put_secrets()
+        self.share("secret")
+        self.billing.rest["developer"].set_config(self.ours, self.secret_ref, "dev")
+        owner = self.cli(self.shop, "owner")
+        words = ("project", "unshare", "secret", self.name, "--with", "billing")
+        refusal = owner.run(*words).stderr
+        self.assertIn("project billing uses the secret %s in environment dev" % self.name, refusal)
+        self.assertEqual(self.resolved(self.billing.rest["dev"], "dev"), "of dev")
+        self.assertIn("cannot read it", owner.expect(0, *words, "--force").stderr)
+        self.billing.rest["dev"].expect(403, "GET", self.secret("dev"))
+
+
+class ConfigTest(Case):
+    def setUp(self):
+        super().setUp()
+        self.shop.publish(self.change(self.theirs, "EUR"))
+
+    def refer(self):
+        self.share("config")
+        self.billing.publish(self.change(self.ours, "in ${%s}" % self.theirs))
+
+    def test_the_owners_review_governs(self):
+        self.refer()
+        self.billing.publish(self.change(self.ours + "-2", "${%s}!" % self.ours))
+        changes = [self.change(self.theirs, "USD", "prod"),
+                   self.change(self.theirs + "-private", "1", "prod")]
+        draft = self.shop.rest["developer"].post("drafts", dict(changes=changes))
+        self.assertEqual([one["project"] for one in draft["approvals"]["missing"]], ["shop"])
+        self.assertIn("shared with project billing",
+                      self.cli(self.shop, "approver").must("draft", "show", draft["id"]))
+        self.shop.publish(*changes)
+        self.assertEqual(self.resolved(self.billing.rest["prod"], "prod"), "in USD")
+        self.assertEqual(self.resolved(self.billing.rest["developer"], "dev"), "in EUR")
+        for who in ("owner", "prod"):
+            self.billing.rest[who].expect(403, "GET",
+                                          "config/%s-private?environment=prod" % self.theirs)
+        self.billing.rest["owner"].expect(403, "PUT", "config/%s?environment=dev" % self.theirs,
+                                          dict(value="x"))
+
+    def test_the_readers_review_applies_where_the_owner_has_none(self):
+        lax = Team(self.root, "lax", review=[])
+        owner, write = lax.rest["owner"], "config/lax/rate?environment=prod"
+        owner.put(write, dict(value="1"))
+        owner.post("projects/lax/shares", self.body("config", name="rate"))
+        self.billing.publish(self.change(self.ours, "${lax/rate}", "prod"))
+        self.assertIn("guard_approvals", owner.expect(409, "PUT", write, dict(value="2")).text)
+        draft = owner.post("drafts", dict(changes=[self.change("lax/rate", "2", "prod")]))["id"]
+        listed = self.billing.rest["approver"].get("drafts?project=billing")["items"]
+        self.assertIn(draft, [one["id"] for one in listed])
+        self.billing.rest["approver"].post("drafts/%d:approve" % draft, {})
+        owner.post("drafts/%d:publish" % draft, {})
+        # The owner is free again once the share has ended, although the reference is still there.
+        owner.delete("projects/lax/shares?kind=config&name=rate&with=billing&force=true")
+        owner.put(write, dict(value="3"))
+        self.assertEqual(owner.get("projects/lax/shares")["shares"], [])
+        self.billing.rest["prod"].expect(403, "GET", write)
+
+    def test_its_references_must_be_shared_too(self):
+        self.put_secrets()
+        developer, write = self.shop.rest["developer"], "config/%s?environment=dev" % self.theirs
+        developer.put(write, dict(value=self.secret_ref))
+        self.assertIn("share that too", self.refused(
+            409, "project_conflict", self.owner, "POST", "projects/shop/shares",
+            self.body("config")))
+        self.share("secret")
+        self.refer()
+        self.assertEqual(self.resolved(self.billing.rest["dev"], "dev"), "in of dev")
+        developer.set_config(self.theirs + "-private", "hidden", "dev")
+        answer = developer.expect(422, "PUT", write, dict(value="${%s-private}" % self.theirs))
+        self.assertIn("project billing could not read", answer.text)
+        self.assertIn("through the shared config", self.refused(
+            409, "project_conflict", self.owner, "DELETE", self.share_path("secret")))
+        self.owner.delete(self.share_path("secret") + "&force=true")
+        answer = self.billing.rest["dev"].expect(403, "GET", "config/%s?resolve=true" % self.ours)
+        self.assertNotIn("of dev", answer.text)
+
+    def test_only_an_owner_shares(self):
+        path = "projects/shop/shares"
+        for client in (self.shop.rest["approver"], self.shop.rest["ci"],
+                       self.billing.rest["owner"]):
+            self.assertIn("only an owner of project shop", self.refused(
+                403, "permission_denied", client, "POST", path, self.body("config")))
+        key = "confman/share/shop/billing/config/" + self.theirs
+        self.assertNotEqual(self.node.cli.using(self.shop.tokens["owner"]).run(
+            "put", key, "{}").returncode, 0)
+        self.owner.expect(range(400, 404), "PUT", "keys/" + key, "{}")
+        self.billing.rest["viewer"].expect(403, "GET", path)
+        self.billing.rest["prod"].expect(403, "GET", "config/" + self.theirs)
+
+    def test_bad_requests_change_nothing(self):
+        path = "projects/shop/shares"
+        before = self.owner.get(path)
+        for status, words, body in (
+                (400, "a config, a secret or a segment", self.body("flag")),
+                (400, "another project", self.body("config", "shop")),
+                (400, "--with", dict(kind="config", name=self.name)),
+                (400, "cannot use the field", dict(self.body("config"), environment="dev")),
+                (404, "no project nobody", self.body("config", "nobody")),
+                (404, "exact name", self.body("config", name=self.name[:-1])),
+                (404, "no config shop/billing/x", self.body("config", name="billing/x"))):
+            self.assertIn(words, self.owner.expect(status, "POST", path, body).text)
+        self.owner.expect(404, "DELETE", self.share_path("config"))
+        self.cli(self.shop, "owner").must("project", "share", "config", self.name, "--with",
+                                          "billing", "--dry-run")
+        self.assertEqual(self.owner.get(path), before)
+
+    def test_both_projects_list_it(self):
+        said = self.cli(self.shop, "owner").must("project", "share", "config", self.name, "--with",
+                                                 "billing")
+        self.assertIn("${%s}" % self.theirs, said)
+        for team in (self.shop, self.billing):
+            self.assertIn("config\t%s\tshop\tbilling\tdev staging prod" % self.theirs,
+                          self.cli(team, "viewer").must("project", "shares"))
+
+    def test_a_new_project_inherits_no_share(self):
+        def create():
+            self.root.put("projects/brief", dict(owner=self.billing.user("viewer")))
+        client = self.billing.rest["viewer"]
+        create()
+        client.set_config("brief/a", "1", "dev")
+        client.post("projects/brief/shares", self.body("config", "shop", "a"))
+        self.share("config", "brief")
+        client.get("config/%s?environment=dev" % self.theirs)
+        self.root.delete("projects/brief")
+        create()
+        self.assertEqual(client.get("projects/brief/shares")["shares"], [])
+        client.expect(403, "GET", "config/%s?environment=dev" % self.theirs)
+        self.owner.expect(403, "GET", "config/brief/a?environment=dev")
+
+
+class SegmentTest(Case):
+    def publish_segment(self, *users):
+        condition = {"in": [{"var": "targetingKey"}, users]}
+        self.shop.publish(dict(self.change("shop.vip", dict(condition=condition)), kind="segment"))
+
+    def evaluate(self, user):
+        return self.billing.rest["prod"].post("/ofrep/v1/evaluate/flags/billing.perk",
+                                              dict(context=dict(targetingKey=user)))["value"]
+
+    def test_flags_use_it(self):
+        self.publish_segment("ann")
+        self.cli(self.shop, "developer").must("segment", "set", "private", "--users", "zed",
+                                              "-e", "dev")
+        rule = ("flag", "set", "perk", "--rule", 'segment "shop.vip"', "-e", "dev")
+        self.assertNotEqual(self.cli(self.billing, "developer").run(*rule).returncode, 0)
+        self.share("segment", name="vip")
+        self.cli(self.billing, "developer").must(*rule)
+        flag = dict(FLAG, defaultVariant="off", targeting={"if": [{"$ref": "shop.vip"}, "on", None]})
+        self.billing.publish(dict(self.change("billing.perk", flag, "prod"), kind="flag"))
+        self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (True, False))
+        self.publish_segment("bob")
+        self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (False, True))
+        self.billing.rest["dev"].get("segments/shop.vip")
+        self.billing.rest["dev"].expect(403, "GET", "segments/shop.private")
+        self.assertIn("uses the segment shop.vip", self.refused(
+            409, "project_conflict", self.owner, "DELETE", self.share_path("segment", name="vip")))
+
+
+class ServicesTest(Case):
+    def test_developers_list_what_their_application_finds(self):
+        self.shop.rest["dev"].post("register", dict(service="shop", port=80, ttl_s=600))
+        words = ("service", "list", "-e", "dev")
+        self.assertIn("shop", self.cli(self.billing, "developer").must(*words))
+        self.assertNotIn("shop", self.cli(self.billing, "viewer").run(*words).stdout)
+
+
+class ApplicationTest(Case):
+    """A running application follows what its project gets."""
+
+    def setUp(self):
+        super().setUp()
+        self.put_secrets()
+        self.developer = self.shop.rest["developer"]
+        self.developer.set_config(self.theirs, "EUR", "dev")
+        self.share("secret")
+        self.share("config")
+        self.billing.rest["developer"].set_config(
+            self.ours + "/password", "${%s} %s" % (self.theirs, self.secret_ref), "dev")
+
+    def follow_changes(self, has_seen):
+        has_seen("EUR of dev")
+        self.developer.set_config(self.theirs, "USD", "dev")
+        has_seen("USD of dev")
+        self.developer.put(self.secret("dev"), dict(data=dict(key="rotated")))
+        has_seen("USD rotated")
+
+    def test_run(self):
+        log = os.path.join(self.node.folder, self.name)
+        process = subprocess.Popen(
+            [confman_bin(), "run", "--endpoint", self.node.endpoint, "--token",
+             self.billing.tokens["dev"], "--prefix", self.ours + "/", "--follow-secrets",
+             "--on-change", "restart", "--spread", "0", "--", "sh", "-c",
+             'echo "$PASSWORD" >> "$0"; exec sleep 600', log], stdin=subprocess.DEVNULL)
+        self.addCleanup(process.wait)
+        self.addCleanup(process.terminate)
+        self.follow_changes(lambda text: wait_until(
+            lambda: os.path.exists(log) and text in pathlib.Path(log).read_text("utf-8"), 10, text))
