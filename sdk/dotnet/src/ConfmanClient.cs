@@ -9,6 +9,7 @@ namespace Confman;
 public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
 {
     private readonly Lock _lock = new();
+    private readonly CancellationTokenSource _closed = new();
     private readonly HashSet<IAsyncDisposable> _parts = [];
     private readonly Dictionary<string, ServiceFeed> _services = [];
     private readonly Action<ConfmanException>? _onError;
@@ -41,6 +42,11 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     internal Settings Settings { get; }
 
     internal Transport Transport { get; }
+
+    /// <summary>Loads the configs of the project, or all if the client has none.</summary>
+    public Task<LiveConfig<T>> LoadAsync<T>(Action<T>? onChange = null, Action<T>? validate = null,
+        CancellationToken cancellationToken = default) where T : class =>
+        LoadAsync("", onChange, validate, cancellationToken);
 
     /// <summary>
     /// Subscribes to the configs below a prefix, and waits for a valid snapshot from a server or
@@ -151,7 +157,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
 
     /// <summary>
     /// Returns the live list of a service's healthy instances. Calls with the same name and options
-    /// return the same object.
+    /// return the same object. If no server answers within the timeout, the list has the cached
+    /// instances or none, and fills later.
     /// </summary>
     public Task<ConfmanService> GetServiceAsync(string name, ServiceOptions? options = null,
         CancellationToken cancellationToken = default) => RunAsync(async () =>
@@ -192,7 +199,7 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     }
 
     /// <summary>
-    /// Announces an orderly shutdown, ends the subscriptions, and deregisters all instances. It
+    /// Announces an orderly shutdown, ends the subscriptions, releases locks and deregisters. It
     /// waits for running listeners, so a listener must not wait for it.
     /// </summary>
     public ValueTask DisposeAsync()
@@ -201,6 +208,7 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
         {
             return new(_closing ??= Task.Run(async () =>
             {
+                await _closed.CancelAsync();
                 await Task.WhenAll(
                     Parts<IAsyncDisposable>().Select(part => part.DisposeAsync().AsTask()));
                 Transport.Dispose();

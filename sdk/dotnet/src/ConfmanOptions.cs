@@ -14,6 +14,12 @@ public sealed class ConfmanOptions
     /// </summary>
     public string? Endpoint { get; set; }
 
+    /// <summary>
+    /// The project, which its key names by itself (CONFMAN_PROJECT). With a project and no
+    /// credential, the client uses the developer's login.
+    /// </summary>
+    public string? Project { get; set; }
+
     /// <summary>CONFMAN_ENVIRONMENT; that of a project's key, or "default".</summary>
     public string? Environment { get; set; }
 
@@ -56,6 +62,12 @@ public sealed class ConfmanOptions
     /// <summary>Keeps configs and flags for a start with no server (CONFMAN_CACHE_FILE).</summary>
     public string? CacheFile { get; set; }
 
+    /// <summary>
+    /// A file with a key of 32 bytes. Secrets and service instances are then cached too, encrypted
+    /// (CONFMAN_CACHE_KEY_FILE).
+    /// </summary>
+    public string? CacheKeyFile { get; set; }
+
     /// <summary>Fails rather than serve configs that may be stale (CONFMAN_STRICT_READS).</summary>
     public bool? StrictReads { get; set; }
 
@@ -80,6 +92,6 @@ public sealed class ConfmanOptions
     /// </summary>
     public ILoggerFactory? LoggerFactory { get; set; }
 
-    /// <summary>The clock for the expiry of tokens and for avoiding failed instances.</summary>
+    /// <summary>The clock for the expiry of tokens and locks, and for failed instances.</summary>
     public TimeProvider TimeProvider { get; set; } = TimeProvider.System;
 }

@@ -17,7 +17,7 @@ internal sealed class ConfigFeed : Subscription
     private readonly SortedDictionary<string, ConfigItem> _server = new(StringComparer.Ordinal);
     private readonly string _prefix;
     private readonly Action<ConfigSet> _apply;
-    private readonly CacheFile? _cache;
+    private readonly ConfigCache? _cache;
     private bool _isHeld;
     private long? _serverRevision;
     private long _runningRevision;
@@ -27,7 +27,7 @@ internal sealed class ConfigFeed : Subscription
     private ConfmanException? _outageAtStart;
 
     /// <param name="client">The client that owns it.</param>
-    /// <param name="prefix">Empty, or ends with a slash.</param>
+    /// <param name="prefix">Empty for the project's configs, or ends with a slash.</param>
     /// <param name="slot">See <see cref="Settings.Identity"/>.</param>
     /// <param name="apply">Makes configs visible, or throws and changes nothing.</param>
     /// <param name="isHeld">
@@ -36,14 +36,17 @@ internal sealed class ConfigFeed : Subscription
     /// </param>
     public ConfigFeed(
         ConfmanClient client, string prefix, int slot, Action<ConfigSet> apply, bool isHeld)
-        : base(client, "view",
-            $"prefix \"{prefix}\" in environment {client.Settings.EnvironmentLabel()}")
+        : base(client, "view", Describe(client.Settings.Owner, prefix))
     {
         (_prefix, Slot, _apply, _isHeld) = (prefix, slot, apply, isHeld);
         if (Settings.CacheFile is { } path)
         {
             string hash = Convert.ToHexStringLower(SHA256.HashData(Encoding.UTF8.GetBytes(prefix)));
-            _cache = new(slot == 1 ? path : $"{path}.{hash[..8]}", Settings.EnvironmentLabel);
+            _cache = new(client, slot == 1 ? path : $"{path}.{hash[..8]}", prefix);
+        }
+        else if (Settings.CacheKey is not null)
+        {
+            throw new ConfmanException("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE");
         }
     }
 
@@ -54,7 +57,9 @@ internal sealed class ConfigFeed : Subscription
 
     public override string? Problem => base.Problem ?? _refusal?.Message;
 
-    protected override string Query => Request.Query(("prefix", _prefix), ("resolve", "true"),
+    // Without the option, the server fills in the project of the credential.
+    protected override string Query => Request.Query(
+        ("prefix", Owner.PrefixIn(Settings.Project, _prefix)), ("resolve", "true"),
         ("runs", Volatile.Read(ref _runningRevision)), ("environment", Settings.Environment));
 
     public void ThrowIfStale()
@@ -132,6 +137,10 @@ internal sealed class ConfigFeed : Subscription
     protected override void StartOffline(ConfmanException cause) =>
         StartFromCache(_outageAtStart = cause);
 
+    private static string Describe(Owner owner, string prefix) =>
+        (Owner.PrefixIn(owner.Project, prefix) is { Length: > 0 } known ? $"prefix \"{known}\""
+            : "the configs") + $" in environment {owner.EnvironmentName}";
+
     private static string ChangedKeys(ConfigItem[] before, ConfigItem[] after) =>
         string.Join(", ", before.Concat(after).GroupBy(item => item.Key)
             .Where(group => group.ToArray() is not [var old, var now] || !old.HasValueOf(now))
@@ -155,6 +164,7 @@ internal sealed class ConfigFeed : Subscription
     private async Task<ConfmanException?> OfferAsync(long revision)
     {
         ConfigItem[] items = [.. _server.Values];
+        _cache?.ForgetWithdrawn(items);
         // A change of the token must not repeat a refusal to the application.
         bool isRepeated = IsResuming && _refusal is not null && ChangedKeys(_offered, items) == "";
         var refusal = _refusal = isRepeated ? _refusal : TryApply(items, revision);
@@ -164,7 +174,7 @@ internal sealed class ConfigFeed : Subscription
         }
         if (refusal is null)
         {
-            WriteCache(items, revision);
+            _cache?.Write(items, revision);
         }
         var unsent = await AcknowledgeAsync(revision, refusal);
         if (refusal is null || isRepeated)
@@ -212,7 +222,7 @@ internal sealed class ConfigFeed : Subscription
         var before = Client.SeenConfigs();
         try
         {
-            _apply(new ConfigSet(_prefix, items));
+            _apply(new ConfigSet(Owner.PrefixIn(Settings.Owner.Project, _prefix), items));
         }
         catch (Exception e)
         {
@@ -232,25 +242,6 @@ internal sealed class ConfigFeed : Subscription
         return null;
     }
 
-    private void WriteCache(ConfigItem[] items, long revision)
-    {
-        try
-        {
-            _cache?.Write(new()
-            {
-                ["prefix"] = _prefix,
-                ["revision"] = revision,
-                ["configs"] = items.Select(item => item.IsSecret
-                    ? new { key = item.Key, secret = true }
-                    : (object)new { key = item.Key, value = item.Value }),
-            });
-        }
-        catch (ConfmanException e)
-        {
-            Client.Report(e);
-        }
-    }
-
     private void StartFromCache(ConfmanException cause)
     {
         if (_cache is null || Settings.StrictReads)
@@ -260,27 +251,9 @@ internal sealed class ConfigFeed : Subscription
         string note = "";
         try
         {
-            var content = _cache.Read();
-            ConfigItem[] items = [.. content.Items("configs").Select(ConfigItem.From)
-                .OrderBy(item => item.Key, StringComparer.Ordinal)];
-            if (content.Text("prefix") is { } prefix && prefix != _prefix)
-            {
-                throw new ConfmanException($"it is for another prefix: \"{prefix}\"");
-            }
-            if (content.Integer("revision") is not (>= 0 and var revision) || items.Any(item =>
-                !item.Key.StartsWith(_prefix, StringComparison.Ordinal)
-                || (item.Value.ValueKind == JsonValueKind.Undefined && !item.IsSecret)))
-            {
-                throw CacheFile.Damaged();
-            }
-            if (items.Where(item => item.IsSecret).Select(item => item.Key).ToArray()
-                is [_, ..] secrets)
-            {
-                revision = 0; // Without its secrets, the application does not run that revision.
-                note = $" (secrets are not cached, so it lacks {string.Join(", ", secrets)})";
-            }
+            var (items, revision) = _cache.Read(WasSealed, ref note);
             var offered = _offered;
-            var refusal = TryApply([.. items.Where(item => !item.IsSecret)], revision);
+            var refusal = TryApply(items, revision);
             _offered = offered;
             if (refusal is not null)
             {

@@ -50,7 +50,7 @@ internal class Credentials(string? token)
     {
     }
 
-    private static string CheckToken(string? text, string origin) =>
+    public static string CheckToken(string? text, string origin) =>
         text?.Trim().TrimStart('\uFEFF') is { Length: > 0 } token
         && !token.AsSpan().ContainsAnyExceptInRange(' ', '~')
             ? token : throw new ConfmanException($"{origin} must be one line of ASCII text");

@@ -54,17 +54,28 @@ internal sealed class RenewedToken(
         return refused != "Bearer " + Token;
     }
 
-    /// <summary>The unverified expiry of a JWT, or null for any other token.</summary>
-    private static DateTimeOffset? ReadExpiry(string token)
+    /// <summary>The unverified claims of a JWT, or null for any other token.</summary>
+    public static JsonElement? ReadClaims(string token)
     {
         try
         {
             return token.Split('.') is [_, var claims, _]
-                && Json.Parse(Encoding.UTF8.GetString(Base64Url.DecodeFromChars(claims)))
-                    .Field("exp") is { ValueKind: JsonValueKind.Number } seconds
+                ? Json.Parse(Encoding.UTF8.GetString(Base64Url.DecodeFromChars(claims))) : null;
+        }
+        catch (Exception e) when (e is FormatException or JsonException)
+        {
+            return null;
+        }
+    }
+
+    private static DateTimeOffset? ReadExpiry(string token)
+    {
+        try
+        {
+            return ReadClaims(token)?.Field("exp") is { ValueKind: JsonValueKind.Number } seconds
                 ? DateTimeOffset.UnixEpoch.AddSeconds(seconds.GetDouble()) : null;
         }
-        catch (Exception e) when (e is FormatException or JsonException or ArgumentException)
+        catch (Exception e) when (e is FormatException or ArgumentException)
         {
             return null;
         }

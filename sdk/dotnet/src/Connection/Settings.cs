@@ -27,6 +27,9 @@ internal sealed partial class Settings
         Clock = options.TimeProvider;
         Environment = Read(options.Environment, "ENVIRONMENT");
         CacheFile = Read(options.CacheFile, "CACHE_FILE");
+        CacheKey = Read(options.CacheKeyFile, "CACHE_KEY_FILE") is { } keyFile
+            ? new(keyFile, variables("CREDENTIALS_DIRECTORY")) : null;
+        Project = Read(options.Project, "PROJECT");
         StrictReads = Switch(options.StrictReads, "STRICT_READS");
         ServiceNamespace = NonEmpty(options.ServiceNamespace);
         Timeout = options.Timeout ?? ParseDuration(Read(null, "TIMEOUT") ?? "5s");
@@ -35,23 +38,26 @@ internal sealed partial class Settings
             throw new ConfmanException("the timeout (CONFMAN_TIMEOUT) must be a positive "
                 + "duration of at most a day, such as 5s");
         }
-        Tls = TlsFiles.Create(Read(options.CaCertFile, "CACERT"), Read(options.CertFile, "CERT"),
-            Read(options.KeyFile, "KEY"),
-            Switch(options.InsecureSkipTlsVerify, "INSECURE_SKIP_TLS_VERIFY"));
-        Endpoints = (Read(options.Endpoint, "ENDPOINT") ?? "127.0.0.1:2379").Split(',',
-            StringSplitOptions.TrimEntries | StringSplitOptions.RemoveEmptyEntries);
-        if (Endpoints.Length == 0)
-        {
-            throw new ConfmanException("the list of endpoints (CONFMAN_ENDPOINT) is empty");
-        }
 
         bool isInCode = options.TokenCallback is not null
             || NonEmpty(options.Token + options.TokenFile + options.User) is not null;
         string? Credential(string? option, string name) =>
             isInCode ? NonEmpty(option) : Read(null, name);
-        Credentials = Credentials.Create(Credential(options.Token, "TOKEN"),
-            Credential(options.TokenFile, "TOKEN_FILE"), Credential(options.User, "USER"),
-            Read(options.PasswordFile, "PASSWORD_FILE"), options);
+        var (token, tokenFile, user) = (Credential(options.Token, "TOKEN"),
+            Credential(options.TokenFile, "TOKEN_FILE"), Credential(options.User, "USER"));
+        string? cert = Read(options.CertFile, "CERT");
+        NeedsLogin = Project is not null && !isInCode
+            && (token ?? tokenFile ?? user ?? cert) is null;
+        string[]? endpoints = SplitEndpoints(Read(options.Endpoint, "ENDPOINT"));
+        // A login replaces the endpoints, so that its token goes only to its own cluster.
+        var login = NeedsLogin ? Login.Find(variables, endpoints?[0]) : null;
+        Endpoints = SplitEndpoints(login?.Endpoint) ?? endpoints ?? ["127.0.0.1:2379"];
+        Tls = login is not null ? login.CreateTls() : TlsFiles.Create(
+            Read(options.CaCertFile, "CACERT"), cert, Read(options.KeyFile, "KEY"),
+            Switch(options.InsecureSkipTlsVerify, "INSECURE_SKIP_TLS_VERIFY"));
+        Credentials = login?.CreateCredentials(Clock) ?? Credentials.Create(
+            token, tokenFile, user, Read(options.PasswordFile, "PASSWORD_FILE"), options);
+        Owner = new(Project, Environment, Credentials);
 
         string host = System.Environment.MachineName;
         Name = Read(options.ClientName, "CLIENT")
@@ -65,20 +71,20 @@ internal sealed partial class Settings
     public string Name { get; }
     public string? Environment { get; }
     public string? CacheFile { get; }
+    public CacheKey? CacheKey { get; }
     public string? ServiceNamespace { get; }
     public bool StrictReads { get; }
     public TimeSpan Timeout { get; }
     public TimeProvider Clock { get; }
     public TlsFiles? Tls { get; }
     public Credentials Credentials { get; }
+    public Owner Owner { get; }
 
-    /// <summary>
-    /// The environment in messages and cache files. If the server chooses it, the label names a
-    /// project's key, so that no application starts with the file of another key.
-    /// </summary>
-    public string EnvironmentLabel() => Environment
-        ?? (Credentials.Token?.Split('_') is ["cmk", var account, _, ..] && account.Contains("--")
-            ? "key:" + account : "default");
+    /// <summary>Only the option. <see cref="Owner"/> also knows the project of a key.</summary>
+    public string? Project { get; }
+
+    /// <summary>True if there is a project, but no credential.</summary>
+    public bool NeedsLogin { get; }
 
     /// <summary>
     /// The header X-Confman-Client. The server counts one connection for each instance, so each
@@ -90,8 +96,10 @@ internal sealed partial class Settings
     /// <summary>Reads UTF-8, or the encoding that a byte order mark names.</summary>
     public static string ReadFile(string path, string what) => Read(File.ReadAllText, path, what);
 
+    public static byte[] ReadBytes(string path, string what) => Read(File.ReadAllBytes, path, what);
+
     public static string ReadUtf8(string path, string what) =>
-        Read(File.ReadAllBytes, path, what) is var bytes && Utf8.IsValid(bytes)
+        ReadBytes(path, what) is var bytes && Utf8.IsValid(bytes)
             ? Encoding.UTF8.GetString(bytes)
             : throw new ConfmanException($"{what} {path} is not UTF-8; save it as UTF-8");
 
@@ -106,6 +114,13 @@ internal sealed partial class Settings
             throw new ConfmanException($"cannot read {what}: {e.Message}", e);
         }
     }
+
+    private static string[]? SplitEndpoints(string? text) => text?.Split(',',
+        StringSplitOptions.TrimEntries | StringSplitOptions.RemoveEmptyEntries) switch
+    {
+        [] => throw new ConfmanException("the list of endpoints (CONFMAN_ENDPOINT) is empty"),
+        var endpoints => endpoints,
+    };
 
     private static string? NonEmpty(string? text) => string.IsNullOrEmpty(text) ? null : text;
 

@@ -58,6 +58,9 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     /// <summary>True if each endpoint has failed since the last message.</summary>
     protected bool HasTriedAll => _failures >= client.Transport.Endpoints.Length;
 
+    /// <summary>True if a member has answered that its secrets are sealed.</summary>
+    protected bool WasSealed { get; private set; }
+
     protected abstract string Query { get; }
 
     public void Start() => _running = Background.Start(RunAsync);
@@ -137,11 +140,13 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
         long start = Stopwatch.GetTimestamp();
         try
         {
-            if (kind == "flags" && client.Parts<Subscription>()
-                .Any(other => other is { Slot: > 0, _reported: "outage", Outage: not null }))
+            // A start during an outage waits for the timeout only once.
+            var others = client.Parts<Subscription>();
+            if (Slot == 0 && others.All(other => other.Outage is not null)
+                && others.Any(other => other is { _reported: "outage", WasSealed: false }))
             {
                 _reported = "outage";
-                StartOffline(new ConfmanUnavailableException("the configs have found no server"));
+                StartOffline(new ConfmanUnavailableException("no server is available"));
                 MarkStarted();
             }
             for (int index = transport.Preferred; !_isClosing && !Started.IsFaulted;)
@@ -174,6 +179,7 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     private TimeSpan Failed(string member, ConfmanException failure, TimeSpan left)
     {
         IsResuming = false;
+        WasSealed |= failure.Code == "sealed";
         if (failure is { Code: "denied", Status: 0 } && !_wasDenied)
         {
             // The credential may have expired or changed. The next connection renews it.
@@ -316,11 +322,13 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
             case "welcome" when !message.IsTrue("restart"):
                 throw new ConfmanUnavailableException(TooOld);
             case "welcome":
+                Settings.Owner.LearnProject(message.Text("project"));
                 _mailbox = new(endpoint,
                     "/v1/subscribe/" + Uri.EscapeDataString(message.Text("stream") ?? ""));
                 break;
             case "denied" or "error":
                 string code = message.Text("code") ?? type;
+                WasSealed |= code == "sealed";
                 var error = ConfmanException.FromServer(
                     code == "unknown_environment" ? 400 : 0, code,
                     $"{message.Text("detail")} ({code})");

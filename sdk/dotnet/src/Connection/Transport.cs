@@ -87,7 +87,8 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
             request.WasSent &= failure.Status != 401;
             if (failure.Status != 401 || isRetry || !await credentials.RefreshAsync(header, cancel))
             {
-                throw failure;
+                throw failure.Status == 401 && settings.NeedsLogin
+                    ? failure.Reworded(Login.Missing) : failure;
             }
         }
     }
@@ -213,6 +214,14 @@ internal sealed class Transport(Settings settings, HttpMessageHandler? handler) 
         if (request.Authorization is not null)
         {
             message.Headers.TryAddWithoutValidation("Authorization", request.Authorization);
+        }
+        if (settings.Project is not null)
+        {
+            message.Headers.Add("X-Confman-Project", settings.Project);
+            if (settings.Environment is { } environment)
+            {
+                message.Headers.Add("X-Confman-Environment", Uri.EscapeDataString(environment));
+            }
         }
         if (request.Slot > 0)
         {

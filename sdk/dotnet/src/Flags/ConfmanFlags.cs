@@ -7,7 +7,8 @@ namespace Confman;
 /// <summary>
 /// Feature flags, evaluated in the process. A context has the field "targetingKey" and any others.
 /// No method throws for want of a server. A rare rule that only the server can evaluate costs a
-/// request, for which the synchronous methods block.
+/// request, for which the synchronous methods block. A name may leave out the client's project;
+/// results and events have the full name.
 /// </summary>
 public sealed class ConfmanFlags
 {
@@ -44,7 +45,7 @@ public sealed class ConfmanFlags
     public T GetValue<T>(string name, T defaultValue, FlagContext? context = null)
     {
         context ??= ReadOnlyDictionary<string, object?>.Empty;
-        return Convert(Resolve(name, context), context, defaultValue);
+        return Convert(Resolve(Feed.FullName(name), context), context, defaultValue);
     }
 
     /// <inheritdoc cref="GetValue"/>
@@ -52,6 +53,7 @@ public sealed class ConfmanFlags
         FlagContext? context = null, CancellationToken cancellationToken = default)
     {
         context ??= ReadOnlyDictionary<string, object?>.Empty;
+        name = Feed.FullName(name);
         return Convert(ResolveLocally(name, context)
             ?? await AskAsync(name, context, cancellationToken).ConfigureAwait(false),
             context, defaultValue);
@@ -61,7 +63,7 @@ public sealed class ConfmanFlags
     public FlagResult Evaluate(string name, FlagContext? context = null)
     {
         context ??= ReadOnlyDictionary<string, object?>.Empty;
-        return Announce(Resolve(name, context), context);
+        return Announce(Resolve(Feed.FullName(name), context), context);
     }
 
     /// <inheritdoc cref="Evaluate"/>
@@ -69,6 +71,7 @@ public sealed class ConfmanFlags
         string name, FlagContext? context = null, CancellationToken cancellationToken = default)
     {
         context ??= ReadOnlyDictionary<string, object?>.Empty;
+        name = Feed.FullName(name);
         return Announce(ResolveLocally(name, context)
             ?? await AskAsync(name, context, cancellationToken).ConfigureAwait(false), context);
     }

@@ -30,13 +30,13 @@ internal sealed class FlagFeed : Subscription
     private bool _isSaveFailing;
 
     public FlagFeed(ConfmanClient client, Action<IReadOnlyList<string>> onChange)
-        : base(client, "flags", "the flags of environment " + client.Settings.EnvironmentLabel())
+        : base(client, "flags",
+            "the flags of environment " + client.Settings.Owner.EnvironmentName)
     {
         _onChange = onChange;
-        _cache = Settings.CacheFile is { } path
-            ? new(path + ".flags", Settings.EnvironmentLabel) : null;
+        _cache = Settings.CacheFile is { } path ? new(path + ".flags", Settings.Owner) : null;
         _cacheFailure = new(ReadCache);
-        Environment = Settings.EnvironmentLabel();
+        Environment = Settings.Owner.EnvironmentName;
         _chores = Background.Start(() => Task.WhenAll(
             RepeatAsync(s_saveInterval, () => Task.Run(SaveIfNeeded)),
             RepeatAsync(s_reportInterval, ReportCountsAsync)));
@@ -61,6 +61,12 @@ internal sealed class FlagFeed : Subscription
         Request.Query(("topic", "flags"), ("environment", Settings.Environment));
 
     public StrongBox<long> CountOf(string flag) => _counts.GetOrAdd(flag, _ => new());
+
+    /// <summary>Adds the project to a short name, unless a flag has exactly that name.</summary>
+    public string FullName(string name) => Settings.Owner.Project is not { Length: > 0 } project
+        || (_set?.Flags.ContainsKey(name) ?? name.Contains('.'))
+        || (name.StartsWith(project, StringComparison.Ordinal)
+            && name.AsSpan(project.Length) is ['.', ..]) ? name : $"{project}.{name}";
 
     public void Keep(KeptResult result)
     {
@@ -185,6 +191,7 @@ internal sealed class FlagFeed : Subscription
             {
                 return null;
             }
+            Settings.Owner.AssumeProject(content.Text("project"));
             _latest = content.IsTrue("full") ? Merge(null, [content]) : null;
             Environment = content.Text("name") ?? Environment;
             foreach (var kept in content.Items("kept"))

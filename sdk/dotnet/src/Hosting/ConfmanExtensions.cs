@@ -14,6 +14,15 @@ public static class ConfmanExtensions
         provider => WithLogger(ConfmanSource.FindIn(provider.GetService<IConfiguration>())
             .FirstOrDefault()?.Client ?? CreateClient(null), provider));
 
+    /// <summary>Adds the configs of the project, or all if the client has none.</summary>
+    public static IConfigurationBuilder AddConfman(
+        this IConfigurationBuilder builder, Action<ConfmanOptions>? configure = null) =>
+        builder.AddConfman("", configure);
+
+    /// <summary>Adds the project's configs with a given client, such as a test double's.</summary>
+    public static IConfigurationBuilder AddConfman(
+        this IConfigurationBuilder builder, ConfmanClient client) => builder.AddConfman("", client);
+
     /// <summary>
     /// Adds the configs below a prefix, and follows their changes. In a host, a change becomes
     /// visible and is acknowledged only if all registered options bind and validate, and
@@ -31,6 +40,11 @@ public static class ConfmanExtensions
     public static IConfigurationBuilder AddConfman(
         this IConfigurationBuilder builder, string prefix, ConfmanClient client) =>
         builder.Add(new ConfmanSource(client, prefix, BelongsToHost(builder)));
+
+    /// <summary>Adds the configs of the project to an IHostBuilder.</summary>
+    public static IHostBuilder UseConfman(
+        this IHostBuilder builder, Action<ConfmanOptions>? configure = null) =>
+        builder.UseConfman("", configure);
 
     /// <summary>The same as AddConfman on the configuration, for an IHostBuilder.</summary>
     public static IHostBuilder UseConfman(

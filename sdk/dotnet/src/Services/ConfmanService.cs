@@ -78,7 +78,8 @@ public sealed class ConfmanService
             }
             if (_candidates.Length == 0)
             {
-                throw new ConfmanUnavailableException($"service {Name} has no healthy instances");
+                throw new ConfmanUnavailableException($"service {Name} has no healthy instances"
+                    + (_feed.IsAnswered ? "" : ": no server has answered yet"));
             }
             return _options.Weighted && _candidates[0].Weight > 0 ? PickByWeight()
                 : _candidates[_turn++ % _candidates.Length];

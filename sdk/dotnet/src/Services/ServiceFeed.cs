@@ -1,4 +1,6 @@
 using System.Collections.Concurrent;
+using System.Security.Cryptography;
+using System.Text;
 using System.Text.Json;
 
 namespace Confman;
@@ -10,7 +12,13 @@ internal sealed class ServiceFeed(ConfmanClient client, string name)
     private readonly SortedDictionary<string, JsonElement> _known = new(StringComparer.Ordinal);
     private readonly ConcurrentDictionary<ServiceOptions, ConfmanService> _views = new();
     private volatile ServiceInstance[] _instances = [];
+    private readonly CacheFile? _cache = CacheOf(client.Settings, name);
+    private volatile bool _isAnswered;
+    private bool _isSaveFailing;
     private string? _published;
+
+    /// <summary>True once a server has sent the list.</summary>
+    public bool IsAnswered => _isAnswered;
 
     public ServiceInstance[] Instances => _instances;
 
@@ -19,6 +27,8 @@ internal sealed class ServiceFeed(ConfmanClient client, string name)
 
     protected override string Query => Request.Query(
         ("topic", "services"), ("service", name), ("ns", Settings.ServiceNamespace));
+
+    private string Namespace => Settings.ServiceNamespace ?? "";
 
     public ConfmanService View(ServiceOptions options) =>
         _views.GetOrAdd(options, _ => new ConfmanService(Client, this, name, options));
@@ -33,10 +43,76 @@ internal sealed class ServiceFeed(ConfmanClient client, string name)
         {
             _known.Remove(id.ToString());
         }
-        foreach (var instance in message.Items("up").Concat(message.Items("changed")))
+        Put(message.Items("up").Concat(message.Items("changed")));
+        _isAnswered = true;
+        Save();
+        Publish();
+        MarkStarted();
+        return Task.CompletedTask;
+    }
+
+    protected override void StartOffline(ConfmanException cause)
+    {
+        string outcome = "has no instances yet";
+        try
+        {
+            if (_cache is not null && File.Exists(_cache.Path))
+            {
+                var content = _cache.Read();
+                Put(content.Text("service") == name && content.Text("namespace") == Namespace
+                    ? content.Items("instances")
+                    : throw new ConfmanException("it is for another service"));
+                outcome = "started from cache file " + _cache.Path;
+            }
+        }
+        catch (ConfmanException e)
+        {
+            outcome += $"; {_cache!.Path} is not used: {e.Message}";
+        }
+        Publish();
+        Client.Report(cause.Reworded($"{cause.Message}; service {name} {outcome}"));
+    }
+
+    private static CacheFile? CacheOf(Settings settings, string name)
+    {
+        string hash = Convert.ToHexStringLower(
+            SHA256.HashData(Encoding.UTF8.GetBytes($"{settings.ServiceNamespace}/{name}")));
+        return settings is { CacheFile: { } path, CacheKey: { } key }
+            ? new($"{path}.service.{hash[..16]}", settings.Owner, key) : null;
+    }
+
+    private void Put(IEnumerable<JsonElement> instances)
+    {
+        foreach (var instance in instances)
         {
             _known[instance.Text("id") ?? ""] = instance;
         }
+    }
+
+    private void Save()
+    {
+        try
+        {
+            _cache?.Write(new()
+            {
+                ["service"] = name,
+                ["namespace"] = Namespace,
+                ["instances"] = _known.Values,
+            });
+            _isSaveFailing = false;
+        }
+        catch (ConfmanException e)
+        {
+            if (!_isSaveFailing)
+            {
+                Client.Report(e);
+            }
+            _isSaveFailing = true;
+        }
+    }
+
+    private void Publish()
+    {
         ServiceInstance[] instances = [.. _known.Values.Select(ToInstance)];
         string text = Json.Write(instances);
         if (text != _published)
@@ -51,8 +127,6 @@ internal sealed class ServiceFeed(ConfmanClient client, string name)
                 view.RaiseChanged();
             }
         }
-        MarkStarted();
-        return Task.CompletedTask;
     }
 
     private static ServiceInstance ToInstance(JsonElement json) =>

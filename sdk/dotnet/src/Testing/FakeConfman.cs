@@ -10,11 +10,24 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
 {
     private readonly FakeServer _server = new();
     private readonly ConcurrentQueue<ConfmanException> _errors = new();
+    private readonly string? _project;
 
     /// <summary>Starts without configs, flags and instances.</summary>
-    public FakeConfman() =>
-        Client = new(new() { OnError = _errors.Enqueue, Timeout = TimeSpan.FromMinutes(1) },
-            _ => null, _server);
+    public FakeConfman() : this(null)
+    {
+    }
+
+    /// <summary>The client acts as with the project's key, and setters take short names.</summary>
+    public FakeConfman(string? project)
+    {
+        _project = project;
+        Client = new(new()
+        {
+            Project = project,
+            OnError = _errors.Enqueue,
+            Timeout = TimeSpan.FromMinutes(1),
+        }, _ => null, _server);
+    }
 
     /// <summary>A real client. Give it to the code under test, or to AddConfman.</summary>
     public ConfmanClient Client { get; }
@@ -25,20 +38,24 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
     /// <summary>The instances that the application has registered at the moment.</summary>
     public IReadOnlyList<ServiceRegistration> Registrations => _server.Registrations;
 
-    /// <summary>Sets a config by its full key.</summary>
+    /// <summary>Sets a config.</summary>
     public void SetConfig(string key, object? value) =>
-        _server.Change(() => _server.Write(key, Json.From(value)));
+        _server.Change(() => _server.Write(FullKey(key), Json.From(value)));
 
     /// <summary>Deletes a config.</summary>
-    public void DeleteConfig(string key) => _server.Change(() => _server.Configs.Remove(key));
+    public void DeleteConfig(string key) =>
+        _server.Change(() => _server.Configs.Remove(FullKey(key)));
 
     /// <summary>Gives a flag one value for all contexts.</summary>
     public void SetFlag(string name, object value) =>
-        _server.Change(() => _server.Flags[name] = Json.From(value));
+        _server.Change(() => _server.Flags[FullName(name, '.')] = Json.From(value));
 
     /// <summary>Replaces the healthy instances of a service.</summary>
     public void SetInstances(string service, params IEnumerable<ServiceInstance> instances) =>
         _server.Change(() => _server.Instances[service] = [.. instances]);
+
+    /// <summary>Takes a lock from its holder. Lost is cancelled before this returns.</summary>
+    public void LoseLock(string name) => _server.Locks.LoseAsync(name).GetAwaiter().GetResult();
 
     /// <summary>Disposes of the client.</summary>
     public async ValueTask DisposeAsync()
@@ -49,4 +66,11 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
 
     /// <inheritdoc cref="DisposeAsync"/>
     public void Dispose() => DisposeAsync().AsTask().GetAwaiter().GetResult();
+
+    private string FullName(string name, char separator) => string.IsNullOrEmpty(_project)
+        || name.StartsWith(_project + separator, StringComparison.Ordinal)
+        ? name : _project + separator + name;
+
+    private string FullKey(string key) =>
+        key.StartsWith("application/", StringComparison.Ordinal) ? key : FullName(key, '/');
 }

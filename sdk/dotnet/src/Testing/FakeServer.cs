@@ -1,4 +1,5 @@
 using System.Collections.Specialized;
+using System.Globalization;
 using System.Net;
 using System.Text.Json;
 using System.Web;
@@ -18,6 +19,8 @@ internal class FakeServer : HttpMessageHandler
     public Dictionary<string, JsonElement> Flags { get; } = [];
 
     public Dictionary<string, ServiceInstance[]> Instances { get; } = [];
+
+    public FakeLocks Locks { get; } = new();
 
     public ServiceRegistration[] Registrations
     {
@@ -57,6 +60,15 @@ internal class FakeServer : HttpMessageHandler
         var body = request.Content is null ? default
             : Json.Parse(await request.Content.ReadAsStringAsync(cancellationToken));
         var uri = request.RequestUri!;
+        if (uri.AbsolutePath.Split('/', ':') is ["", "v1", "locks", var name, .. var action])
+        {
+            long Number(string parameter) => long.Parse(
+                HttpUtility.ParseQueryString(uri.Query)[parameter] ?? "0",
+                CultureInfo.InvariantCulture);
+            return Answer(await (action is [var verb]
+                ? Locks.ActAsync(name, verb, body, cancellationToken)
+                : Locks.ReadAsync(name, Number("token"), Number("wait_ms"), cancellationToken)));
+        }
         HttpResponseMessage response;
         Task delivered;
         lock (_lock)

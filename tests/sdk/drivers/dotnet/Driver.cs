@@ -11,6 +11,7 @@ using Microsoft.Extensions.Options;
 
 string prefix = Environment.GetEnvironmentVariable("DRIVER_PREFIX") ?? "app/";
 var services = new Dictionary<string, ConfmanService>();
+var locks = new Dictionary<string, ConfmanLock>();
 var extras = new List<ConfmanClient>();
 ConfmanFlags? flags = null;
 long hooked = 0;
@@ -19,7 +20,8 @@ IHost host;
 try
 {
     var builder = Host.CreateEmptyApplicationBuilder(null);
-    builder.Configuration.AddConfman(prefix, Configure);
+    _ = prefix == "-" ? builder.Configuration.AddConfman(Configure)
+        : builder.Configuration.AddConfman(prefix, Configure);
     builder.Services.AddOptions<Settings>().Bind(builder.Configuration).ValidateDataAnnotations()
         .Validate(s => s.Name == "restart" ? throw new RestartNeededException() : true);
     host = builder.Build();
@@ -123,8 +125,50 @@ async Task ExecuteAsync(string line)
         case ["transact", ..]:
             await TransactAsync(JsonNode.Parse(line.Split(' ', 2)[1])!.AsArray());
             break;
+        case ["lock", var name, var ttl]:
+            Hold(name, await client.LockAsync(name, Seconds(ttl)));
+            break;
+        case ["try_lock", var name, var ttl]:
+            Hold(name, await client.TryLockAsync(name, ttl: Seconds(ttl)));
+            break;
+        case ["campaign", var name, var ttl, var value]:
+            Hold(name, await client.CampaignAsync(name, value, Seconds(ttl)));
+            break;
+        case ["held", var name]:
+            Emit("held", new { held = locks[name].IsHeld });
+            break;
+        case ["release", var name]:
+            await locks[name].DisposeAsync();
+            Emit("released");
+            break;
+        case ["leader", var name]:
+            EmitLeader(await client.GetLeaderAsync(name));
+            break;
+        case ["observe", var name]:
+            _ = ObserveAsync(name);
+            break;
         default:
             throw new ArgumentException("unknown command " + line);
+    }
+}
+
+void Hold(string name, ConfmanLock? held)
+{
+    if (held is null)
+    {
+        Emit("busy");
+        return;
+    }
+    locks[name] = held;
+    Emit("locked", new { held.Token, held.Fence });
+    held.Lost.Register(() => Emit("lost", new { held.Token }));
+}
+
+async Task ObserveAsync(string name)
+{
+    await foreach (var leader in client.ObserveLeaderAsync(name))
+    {
+        EmitLeader(leader);
     }
 }
 
@@ -200,12 +244,13 @@ async Task OpenClientsAsync(int count)
 {
     var times = new Dictionary<long, List<long>>();
     Environment.SetEnvironmentVariable("CONFMAN_CACHE_FILE", null);
+    Environment.SetEnvironmentVariable("CONFMAN_CACHE_KEY_FILE", null);
     Environment.SetEnvironmentVariable("CONFMAN_INSTANCE", null);
     for (int i = 0; i < count; i++)
     {
         long last = 0;
         extras.Add(new(new() { OnError = EmitError }));
-        await extras[^1].LoadAsync<Settings>(prefix, settings =>
+        await extras[^1].LoadAsync<Settings>(prefix == "-" ? "" : prefix, settings =>
         {
             long now = (long)(DateTime.UtcNow - DateTime.UnixEpoch).TotalMicroseconds;
             lock (times)
@@ -238,10 +283,12 @@ static void Configure(ConfmanOptions options)
 
 static int Number(string text) => int.Parse(text, CultureInfo.InvariantCulture);
 
+static TimeSpan Seconds(string text) => TimeSpan.FromSeconds(Number(text));
+
 static ServiceRegistration Instance(string[] words) => new(words[0], Number(words[2]))
 {
     Host = words[1],
-    Ttl = TimeSpan.FromSeconds(Number(words[3])),
+    Ttl = Seconds(words[3]),
 };
 
 static void Emit(string name, object? fields = null)
@@ -250,6 +297,8 @@ static void Emit(string name, object? fields = null)
     json["event"] = name;
     Console.WriteLine(json.ToJsonString());
 }
+
+static void EmitLeader(Leader? leader) => Emit("leader", new { leader?.Value, leader?.Token });
 
 static void EmitError(Exception e) => Emit("error", new { e.Message });
 

@@ -12,8 +12,10 @@ import io.confman.Confman;
 import io.confman.ConfmanException;
 import io.confman.Default;
 import io.confman.Evaluation;
+import io.confman.FencedLock;
 import io.confman.Flags;
 import io.confman.Instance;
+import io.confman.Leader;
 import io.confman.LiveConfig;
 import io.confman.Options;
 import io.confman.RestartNeeded;
@@ -45,9 +47,9 @@ public final class Driver {
 
     private final List<Confman> clients = new ArrayList<>(List.of(new Confman(OPTIONS)));
     private final Confman confman = clients.get(0);
-    private final LiveConfig<Settings> config = confman.load(PREFIX, Settings.class)
-            .subscribe(Driver::apply);
+    private final LiveConfig<Settings> config = load(confman).subscribe(Driver::apply);
     private final Map<String, Service> balanced = new HashMap<>();
+    private final Map<String, FencedLock> locks = new HashMap<>();
     private Flags flags;
     private int hooked;
 
@@ -68,7 +70,12 @@ public final class Driver {
                 : options.tokenCallback(() -> Files.readString(Path.of(file)));
     }
 
-    public static void main(String[] args) throws IOException {
+    private static LiveConfig<Settings> load(Confman client) {
+        return PREFIX.equals("-") ? client.load(Settings.class)
+                : client.load(PREFIX, Settings.class);
+    }
+
+    public static void main(String[] args) throws IOException, InterruptedException {
         Driver driver;
         try {
             driver = new Driver();
@@ -92,7 +99,7 @@ public final class Driver {
         System.exit(0);
     }
 
-    private void run(String line) throws IOException {
+    private void run(String line) throws IOException, InterruptedException {
         String[] words = line.split(" ");
         switch (words[0]) {
             case "get" -> print("current", config.get());
@@ -126,10 +133,39 @@ public final class Driver {
                         .<JsonNode>set("value", found.map(Config::value).orElse(null)));
             }
             case "put", "delete", "transact" -> write(words[0], line.split(" ", 2)[1]);
+            case "lock", "try_lock", "campaign" -> lock(words);
+            case "held" -> OUT.println(event("held").put("held", locks.get(words[1]).isHeld()));
+            case "release" -> {
+                locks.get(words[1]).close();
+                OUT.println(event("released"));
+            }
+            case "leader" -> printLeader(confman.leader(words[1]));
+            case "observe" -> confman.observeLeader(words[1], Driver::printLeader);
             case "bench" -> bench();
             case "clients" -> openClients(Integer.parseInt(words[1]));
             default -> OUT.println(event("error").put("message", "unknown command " + words[0]));
         }
+    }
+
+    private void lock(String[] words) throws InterruptedException {
+        Duration ttl = Duration.ofSeconds(Long.parseLong(words[2]));
+        FencedLock lock = switch (words[0]) {
+            case "lock" -> confman.lock(words[1], ttl);
+            case "campaign" -> confman.campaign(words[1], words[3], ttl);
+            default -> confman.tryLock(words[1], Duration.ZERO, ttl).orElse(null);
+        };
+        if (lock == null) {
+            OUT.println(event("busy"));
+            return;
+        }
+        locks.put(words[1], lock);
+        OUT.println(event("locked").put("token", lock.token()).put("fence", lock.fence()));
+        lock.onLost(() -> OUT.println(event("lost").put("token", lock.token())));
+    }
+
+    private static void printLeader(Optional<Leader> leader) {
+        OUT.println(event("leader").put("value", leader.map(Leader::value).orElse(null))
+                .put("token", leader.map(Leader::token).orElse(null)));
     }
 
     private Service service(String name) {
@@ -212,8 +248,7 @@ public final class Driver {
         for (int i = 0; i < count; i++) {
             Confman client = new Confman(OPTIONS.instance("client-" + clients.size()));
             clients.add(client);
-            client.load(PREFIX, Settings.class)
-                    .subscribe(settings -> arrive(arrivals, count, settings.timeout()));
+            load(client).subscribe(settings -> arrive(arrivals, count, settings.timeout()));
         }
         OUT.println(event("opened"));
     }

@@ -3,7 +3,6 @@ package io.confman;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
-import java.nio.file.Files;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -21,11 +20,12 @@ public final class ConfigFeed implements AutoCloseable {
     private static final int ACK_ERROR_MAX = 500; // characters; a message has up to 4,096 bytes
     private static final int CAUSES_MAX = 32; // causes may form a cycle
 
-    private final Transport transport;
+    private final Owner owner;
     private final Options options;
-    private final String environment;
+    /** As the application has given it. */
+    private final String prefix;
     private final boolean strict;
-    private final CacheFile cache;
+    private final ConfigCache cache;
     private final Subscription subscription;
     /** The open feeds of the client. An error of one may quote a secret of another. */
     private final Set<ConfigFeed> feeds;
@@ -38,6 +38,7 @@ public final class ConfigFeed implements AutoCloseable {
     /** Why the start does not use the server's view; null if it does. */
     private ConfmanException startError;
     private volatile boolean fromCache;
+    private String cacheNote = "";
     /** What the server was told about {@code received}; null before the first view. */
     private volatile Verdict verdict;
 
@@ -57,17 +58,19 @@ public final class ConfigFeed implements AutoCloseable {
             String needsRestart, boolean readable) { }
 
     ConfigFeed(Transport transport, Options options, Identity identity, View empty,
-            CacheFile cache, Set<ConfigFeed> feeds) {
-        this.transport = transport;
+            ConfigCache cache, Set<ConfigFeed> feeds) {
+        owner = transport.owner();
         this.options = options;
-        environment = transport.environmentName();
+        prefix = empty.prefix();
         strict = options.isTrue("strict-reads");
         this.cache = cache;
         this.feeds = feeds;
         received = empty;
         running = empty;
+        // Without the option, the server fills in the project of the credential.
+        String subscribed = Owner.prefixIn(options.get("project", ""), prefix);
         subscription = new Subscription(transport, options, identity.reserve(), "view", subject(),
-                () -> "prefix=" + Identity.encode(empty.prefix()) + options.environmentQuery("&")
+                () -> "prefix=" + Identity.encode(subscribed) + options.environmentQuery("&")
                         + "&resolve=true&runs=" + runs());
     }
 
@@ -77,17 +80,9 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private String subject() {
-        return "the prefix \"" + running.prefix() + "\" in the environment " + environment;
-    }
-
-    /** A project's key may have been replaced by one of another name. */
-    private CacheFile currentCache() {
-        return new CacheFile(cache.path(), transport.environmentName(), cache.prefix());
-    }
-
-    /** Returns whether no server has answered since the start from the cache file. */
-    boolean awaitsServer() {
-        return fromCache && verdict == null;
+        String resolved = Owner.prefixIn(owner.project(), prefix);
+        return (resolved.isEmpty() ? "the configs" : "the prefix \"" + resolved + "\"")
+                + " in the environment " + owner.environmentName();
     }
 
     public Status status() {
@@ -131,26 +126,22 @@ public final class ConfigFeed implements AutoCloseable {
             throw new ConfmanException(Kind.REFUSED, startError.getMessage() + "; "
                     + (running.revision() == 0 ? "and without configs: " : "and with the cache "
                             + "file " + cache.path() + ": ") + error.getMessage()
-                    + omittedSecrets());
+                    + cacheNote);
         }
         acknowledge("error", error);
         running = View.empty(running.prefix());
         return fallBack(error);
     }
 
-    private String omittedSecrets() {
-        return running.omittedSecrets().isEmpty() ? ""
-                : " (a secret is never cached: " + String.join(", ", running.omittedSecrets())
-                        + ")";
-    }
-
     private View fallBack(ConfmanException error) {
         startError = error;
-        if (strict || cache == null || !Files.exists(cache.path())) {
+        if (strict || cache == null || !cache.exists()) {
             throw error;
         }
         try {
-            running = currentCache().read();
+            ConfigCache.Start start = cache.read(subscription.wasSealed());
+            running = start.view();
+            cacheNote = start.note();
             fromCache = true;
             return running;
         } catch (ConfmanException e) {
@@ -179,13 +170,16 @@ public final class ConfigFeed implements AutoCloseable {
             options.report(new ConfmanException(startError.kind(), startError.getMessage()
                     + (running.revision() == 0 ? "; starting without configs"
                             : "; starting from the cache file " + cache.path())
-                    + omittedSecrets()));
+                    + cacheNote));
         }
         subscription.follow(message -> handle(message, apply, stale));
     }
 
     private void receive(JsonNode message) {
-        received = received.apply(message);
+        received = received.withPrefix(Owner.prefixIn(owner.project(), prefix)).apply(message);
+        if (cache != null) {
+            cache.forgetWithdrawn(received.unresolvedKeys(), options::report);
+        }
         if (message.has("warning")) {
             options.report(new ConfmanException(Kind.INVALID, message.get("warning").asText()));
         }
@@ -277,12 +271,8 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private void writeCache() {
-        try {
-            if (cache != null) {
-                currentCache().write(running);
-            }
-        } catch (ConfmanException e) {
-            options.report(e);
+        if (cache != null) {
+            cache.write(running, options::report);
         }
     }
 

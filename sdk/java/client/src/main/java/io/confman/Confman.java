@@ -8,6 +8,7 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -21,6 +22,8 @@ public final class Confman implements AutoCloseable {
     private final Transport transport;
     private final Identity identity;
     private final Configs configs;
+    private final CacheKey cacheKey;
+    private final Locks locks;
     private final Map<Lookup, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
     private final Deque<Runnable> closers = new ArrayDeque<>();
     private final Set<ConfigFeed> feeds = ConcurrentHashMap.newKeySet();
@@ -44,6 +47,23 @@ public final class Confman implements AutoCloseable {
         identity = new Identity(options);
         transport = new Transport(options);
         configs = new Configs(transport, options, identity);
+        cacheKey = CacheKey.of(options);
+        locks = new Locks(transport, options, feeds);
+    }
+
+    /** Returns the project. That of a key is known once configs or flags have been loaded. */
+    public Optional<String> project() {
+        return Optional.of(transport.owner().project()).filter(name -> !name.isEmpty());
+    }
+
+    /** Loads the configs of the project, or all if the client has none. */
+    public <T> LiveConfig<T> load(Class<T> type) {
+        return load("", type);
+    }
+
+    /** Loads the configs of the project, and calls a listener with each snapshot. */
+    public <T> LiveConfig<T> load(Class<T> type, Consumer<? super T> listener) {
+        return load("", type, listener);
     }
 
     /**
@@ -75,17 +95,21 @@ public final class Confman implements AutoCloseable {
         checkOpen();
         View empty = View.empty(prefix);
         ConfigFeed feed = new ConfigFeed(transport, options, identity, empty,
-                cacheFile(empty.prefix()), feeds);
+                configCache(empty.prefix()), feeds);
         feeds.add(feed);
         closers.addFirst(feed::close);
         return feed;
     }
 
-    private CacheFile cacheFile(String prefix) {
+    private ConfigCache configCache(String prefix) {
+        if (cacheKey != null && !options.isGiven("cache-file")) {
+            throw new ConfmanException(Kind.INVALID,
+                    "CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE");
+        }
         firstPrefix = firstPrefix == null ? prefix : firstPrefix;
         String file = options.get("cache-file", null);
-        return file == null ? null : CacheFile.choose(Path.of(file), transport.environmentName(),
-                prefix, prefix.equals(firstPrefix));
+        return file == null ? null : ConfigCache.choose(Path.of(file), transport.owner(), prefix,
+                cacheKey, prefix.equals(firstPrefix));
     }
 
     /** Reads one config from the server. It sees all earlier writes of this client. */
@@ -152,8 +176,7 @@ public final class Confman implements AutoCloseable {
                 FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
                 closeLater(feed::close);
                 flags = new Flags(feed, options, feeds); // The error listener may ask for them.
-                feed.start(flags::changed, flags::statusChanged,
-                        feeds.stream().noneMatch(ConfigFeed::awaitsServer));
+                feed.start(flags::changed, flags::statusChanged);
                 flagsStarted = true;
             }
             return flags;
@@ -205,7 +228,10 @@ public final class Confman implements AutoCloseable {
         return registration;
     }
 
-    /** Returns the live list of a service. The first call for a name waits for the server. */
+    /**
+     * Returns the live list of a service. The first call for a name waits for a server until the
+     * timeout. Without one, the list has the cached instances or none, and fills later.
+     */
     public Service service(String name) {
         return service(name, Balancing.roundRobin());
     }
@@ -235,20 +261,87 @@ public final class Confman implements AutoCloseable {
         if (name.isEmpty()) {
             throw new ConfmanException(Kind.INVALID, "the name of the service is empty");
         }
+        CacheFile cache = cacheKey == null || !options.has("cache-file") ? null
+                : new CacheFile(Path.of(options.get("cache-file", "") + ".service."
+                        + Hashes.sha256("/" + name).substring(0, 16)), transport.owner(), cacheKey);
         Service service =
-                new Service(name, options, feeds, new Balancer(balancing, System::nanoTime));
+                new Service(name, options, feeds, new Balancer(balancing, System::nanoTime), cache);
         Subscription subscription = new Subscription(transport, options, null, "services",
                 "the service " + name, () -> "topic=services&service=" + Identity.encode(name));
         Runnable closer = subscription::close;
         closeLater(closer);
         try {
-            service.apply(subscription.first());
+            service.apply(subscription.firstUnlessOutage());
         } catch (RuntimeException e) {
-            closeNow(closer);
-            throw e;
+            if (!(e instanceof ConfmanException outage) || outage.kind() != Kind.UNAVAILABLE
+                    || closed || Thread.currentThread().isInterrupted()) {
+                closeNow(closer);
+                throw e;
+            }
+            subscription.markReported(outage);
+            options.report(new ConfmanException(Kind.UNAVAILABLE,
+                    e.getMessage() + "; " + service.startWithoutServer()));
         }
         subscription.follow(service::apply);
         return service;
+    }
+
+    /** Waits for a lock of the project and environment, also through an outage. Its TTL is 15 s. */
+    public FencedLock lock(String name) throws InterruptedException {
+        return lock(name, FencedLock.DEFAULT_TTL);
+    }
+
+    /** Also sets how long the lock outlasts a process that has died or is cut off. */
+    public FencedLock lock(String name, Duration ttl) throws InterruptedException {
+        return campaign(name, processName(), ttl);
+    }
+
+    /**
+     * Returns the lock if it is free.
+     *
+     * @throws ConfmanException if no server answers, since the lock may then be free or not
+     */
+    public Optional<FencedLock> tryLock(String name) throws InterruptedException {
+        return tryLock(name, Duration.ZERO, FencedLock.DEFAULT_TTL);
+    }
+
+    /** Also waits for the lock for a while, and sets its TTL. */
+    public Optional<FencedLock> tryLock(String name, Duration wait, Duration ttl)
+            throws InterruptedException {
+        return acquire(name, processName(), ttl, Objects.requireNonNull(wait));
+    }
+
+    /** Waits until this process leads an election, which is a lock whose holder has a value. */
+    public FencedLock campaign(String name, String value) throws InterruptedException {
+        return campaign(name, value, FencedLock.DEFAULT_TTL);
+    }
+
+    /** Also sets the TTL. */
+    public FencedLock campaign(String name, String value, Duration ttl)
+            throws InterruptedException {
+        return acquire(name, value, ttl, null).orElseThrow(() ->
+                new ConfmanException(Kind.INVALID, "the client is closed"));
+    }
+
+    private Optional<FencedLock> acquire(String name, String value, Duration ttl, Duration wait)
+            throws InterruptedException {
+        FencedLock lock = new FencedLock(locks, name, Objects.requireNonNull(value), ttl, wait);
+        return lock.acquire() ? Optional.of(lock) : Optional.empty();
+    }
+
+    private static String processName() {
+        return Identity.HOST + ":" + ProcessHandle.current().pid();
+    }
+
+    /** Asks the server who leads an election, or holds a lock. */
+    public Optional<Leader> leader(String name) {
+        checkOpen();
+        return locks.leader(name);
+    }
+
+    /** Calls a listener on another thread with the leader or none, now and after each change. */
+    public LeaderObserver observeLeader(String name, Consumer<Optional<Leader>> listener) {
+        return new LeaderObserver(locks, name, listener);
     }
 
     /** An answer of OpenFeature's remote evaluation protocol, OFREP. */
@@ -288,7 +381,7 @@ public final class Confman implements AutoCloseable {
         }
     }
 
-    /** Announces an orderly shutdown to rollouts, deregisters, and ends all subscriptions. */
+    /** Announces an orderly shutdown to rollouts, releases locks, deregisters and unsubscribes. */
     @Override
     public void close() {
         List<Runnable> all;
@@ -297,6 +390,7 @@ public final class Confman implements AutoCloseable {
             all = List.copyOf(closers);
             closers.clear();
         }
+        locks.close();
         all.forEach(Runnable::run);
     }
 }

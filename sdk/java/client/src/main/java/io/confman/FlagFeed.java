@@ -4,7 +4,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import io.confman.Evaluation.Source;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
 import java.util.Set;
@@ -55,15 +54,12 @@ final class FlagFeed {
     }
 
     /** Waits for the first set. Later, {@code listener} gets the names of the changed flags. */
-    void start(Consumer<Set<String>> listener, Consumer<FlagStatus> onStatus, boolean waits) {
+    void start(Consumer<Set<String>> listener, Consumer<FlagStatus> onStatus) {
         statusListener = onStatus;
-        environment = transport.environmentName();
+        environment = transport.owner().environmentName();
         String fallback = load();
         try {
-            if (!waits) {
-                throw new ConfmanException(Kind.UNAVAILABLE, "the configs have found no server");
-            }
-            receive(subscription.first(), listener);
+            receive(subscription.firstUnlessOutage(), listener);
         } catch (ConfmanException e) {
             useServerIfDenied(e);
             boolean outage = e.kind() == Kind.UNAVAILABLE;
@@ -83,14 +79,15 @@ final class FlagFeed {
     /** Reads the cache file, and says what a start without a server would use. */
     private String load() {
         CacheFile cache = cache();
-        if (cache == null || !Files.exists(cache.path())) {
+        if (cache == null || !cache.exists()) {
             return "using their defaults";
         }
         try {
-            JsonNode file = cache.readChecked();
+            JsonNode file = cache.read();
             if (!file.path("kept").isArray()) {
-                throw cache.error("is damaged");
+                throw cache.unusable("is damaged");
             }
+            transport.owner().assumeProject(file.path("project").asText());
             kept.addAll(file.get("kept"));
             environment = file.path("name").asText(environment);
             known = file.has("flags") ? new State(FlagSet.EMPTY.apply(file, counts::of), false)
@@ -104,7 +101,7 @@ final class FlagFeed {
     private CacheFile cache() {
         String file = options.get("cache-file", null);
         return file == null ? null
-                : new CacheFile(Path.of(file + ".flags"), transport.environmentName(), null);
+                : new CacheFile(Path.of(file + ".flags"), transport.owner(), null);
     }
 
     String environment() {
@@ -177,6 +174,16 @@ final class FlagFeed {
                 unsaved = true;
             }
         }
+    }
+
+    /** Adds the project to a short name. A flag that has exactly the given name comes first. */
+    String fullName(String name) {
+        String project = transport.owner().project();
+        FlagSet set = state.set();
+        return project.isEmpty() || name == null
+                || (set != null ? set.has(name) : name.contains("."))
+                || name.startsWith(project) && name.startsWith(".", project.length())
+                ? name : project + "." + name;
     }
 
     Evaluation evaluate(String flag, Map<String, ?> context) {

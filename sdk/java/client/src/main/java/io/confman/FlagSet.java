@@ -70,6 +70,10 @@ final class FlagSet {
         return names;
     }
 
+    boolean has(String name) {
+        return flags.containsKey(name);
+    }
+
     /** Evaluates and counts a flag. Returns null if there is none, or throws {@link GiveUp}. */
     Evaluation evaluate(String name, Map<String, ?> context) {
         Flag flag = flags.get(name);

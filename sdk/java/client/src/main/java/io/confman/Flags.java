@@ -12,7 +12,8 @@ import java.util.function.Consumer;
 
 /**
  * The flags of the client's environment. They are evaluated in this process and follow changes.
- * An evaluation does not throw: if it fails, it gives the caller's default.
+ * An evaluation does not throw: if it fails, it gives the caller's default. A name may leave out
+ * the client's project; results and listeners have the full name.
  *
  * <p>A context has the user's ID as {@code targetingKey}. Its values are strings, numbers,
  * booleans, collections and maps. An enum, a UUID, a date or a time counts as a string.
@@ -69,7 +70,8 @@ public final class Flags {
     }
 
     /** Also converts the value to a type, or gives the error {@code TYPE_MISMATCH}. */
-    public Evaluation evaluate(String name, Class<?> type, Map<String, ?> context) {
+    public Evaluation evaluate(String flag, Class<?> type, Map<String, ?> context) {
+        String name = feed.fullName(flag);
         Map<String, ?> given = context != null ? context : Map.of();
         Evaluation result = feed.evaluate(name, given);
         if (result.value() != null && !type.isInstance(result.value())) {

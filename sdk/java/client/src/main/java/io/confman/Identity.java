@@ -14,7 +14,7 @@ import java.util.concurrent.ThreadLocalRandom;
 /** The header X-Confman-Client, by which deliveries and rollouts know this process. */
 final class Identity {
     static final String HEADER = "X-Confman-Client";
-    private static final String HOST = hostName();
+    static final String HOST = hostName();
     private static final String BOOT_ID = Long.toHexString(ThreadLocalRandom.current().nextLong());
     private static final Set<String> SUBSCRIBED = ConcurrentHashMap.newKeySet();
 

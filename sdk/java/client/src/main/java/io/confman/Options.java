@@ -26,7 +26,8 @@ import java.util.regex.Pattern;
 public final class Options {
     private static final List<String> NAMES = List.of("endpoint", "token", "user", "password-file",
             "cacert", "cert", "key", "insecure-skip-tls-verify", "timeout", "labels",
-            "environment", "client", "instance", "cache-file", "token-file", "strict-reads");
+            "environment", "client", "instance", "cache-file", "token-file", "strict-reads",
+            "project", "context", "cache-key-file");
     private static final Pattern DURATION_PART =
             Pattern.compile("\\G(\\d{1,9}(?:\\.\\d+)?)(ns|us|\u00b5s|ms|s|m|h|d)");
     private static final Map<String, ChronoUnit> UNITS = Map.of("ns", ChronoUnit.NANOS,
@@ -119,6 +120,11 @@ public final class Options {
         return with("labels", labels);
     }
 
+    /** Names the project, which its key does by itself. Without a credential, a login is used. */
+    public Options project(String project) {
+        return with("project", project);
+    }
+
     public Options environment(String environment) {
         return with("environment", environment);
     }
@@ -136,6 +142,11 @@ public final class Options {
     /** Keeps the last accepted configs and flags on disk, for a start without a server. */
     public Options cacheFile(Path file) {
         return with("cache-file", file.toString());
+    }
+
+    /** Also keeps secrets and service instances on disk, encrypted with the key in this file. */
+    public Options cacheKeyFile(Path file) {
+        return with("cache-key-file", file.toString());
     }
 
     /** Makes reading a config fail if the value could be stale. */
@@ -157,7 +168,7 @@ public final class Options {
         return new Options(values, listener, tokenCallback, backend);
     }
 
-    private Options with(String name, String value) {
+    Options with(String name, String value) {
         Map<String, String> changed = new HashMap<>(values);
         changed.put(name, value);
         return new Options(changed, errorListener, tokenCallback, backend);
@@ -168,18 +179,13 @@ public final class Options {
         return value == null || value.isEmpty() ? fallback : value;
     }
 
-    boolean has(String name) {
-        return get(name, null) != null;
+    /** Returns true also for an empty value, which switches an option off. */
+    boolean isGiven(String name) {
+        return values.get(name) != null;
     }
 
-    /**
-     * Returns the environment for messages and cache files. If the server chooses it, this names a
-     * project's key, so that no application starts with the file of another key.
-     */
-    String environmentName(String currentToken) {
-        String[] token = currentToken.split("_");
-        boolean isKey = token.length > 2 && "cmk".equals(token[0]) && token[1].contains("--");
-        return get("environment", isKey ? "key:" + token[1] : "default");
+    boolean has(String name) {
+        return get(name, null) != null;
     }
 
     /** Returns the separator and the query parameter, or "" if the server chooses. */

@@ -1,6 +1,7 @@
 package io.confman;
 
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import java.util.HashMap;
 import java.util.List;
@@ -15,13 +16,18 @@ public final class Service {
     private final String name;
     private final Options options;
     private final Set<ConfigFeed> feeds;
-    private final Map<String, Instance> byId = new TreeMap<>();
+    private final Map<String, JsonNode> items = new TreeMap<>();
     private final List<Consumer<List<Instance>>> listeners = new CopyOnWriteArrayList<>();
-    private final Map<String, Integer> weights = new HashMap<>();
     private final Balancer balancer;
+    /** Null without a cache key. */
+    private final CacheFile cache;
+    private volatile boolean answered;
+    private boolean saveFailed;
     private volatile List<Instance> instances = List.of();
 
-    Service(String name, Options options, Set<ConfigFeed> feeds, Balancer balancer) {
+    Service(String name, Options options, Set<ConfigFeed> feeds, Balancer balancer,
+            CacheFile cache) {
+        this.cache = cache;
         this.balancer = balancer;
         this.name = name;
         this.options = options;
@@ -37,7 +43,8 @@ public final class Service {
         Instance next = balancer.pick();
         if (next == null) {
             throw new ConfmanException(Kind.UNAVAILABLE,
-                    "the service " + name + " has no instance that can be called");
+                    "the service " + name + " has no instance that can be called"
+                            + (answered ? "" : ": no server has answered yet"));
         }
         return next;
     }
@@ -54,18 +61,64 @@ public final class Service {
         return this;
     }
 
+    /** Takes the cached instances, if there are any. Returns what to tell the application. */
+    synchronized String startWithoutServer() {
+        String empty = "the service " + name + " has no instances yet";
+        try {
+            if (cache == null || !cache.exists()) {
+                return empty;
+            }
+            JsonNode file = cache.read();
+            if (!file.path("service").asText().equals(name)) {
+                throw cache.unusable("is for another service");
+            }
+            file.path("instances").forEach(this::put);
+            publish();
+            return "the service " + name + " started from cache file " + cache.path();
+        } catch (ConfmanException e) {
+            return empty + "; " + e.getMessage();
+        }
+    }
+
     synchronized void apply(JsonNode message) {
         if (message.path("full").asBoolean()) {
-            byId.clear();
+            items.clear();
         }
-        message.path("down").forEach(id -> byId.remove(id.asText()));
-        for (String list : List.of("up", "changed")) {
-            message.path(list).forEach(item -> {
-                byId.put(item.path("id").asText(), Json.MAPPER.convertValue(item, Instance.class));
-                weights.put(item.path("id").asText(), item.path("weight").asInt(1));
-            });
+        message.path("down").forEach(id -> items.remove(id.asText()));
+        message.path("up").forEach(this::put);
+        message.path("changed").forEach(this::put);
+        answered = true;
+        if (cache != null) {
+            save();
         }
-        weights.keySet().retainAll(byId.keySet());
+        publish();
+    }
+
+    private void put(JsonNode item) {
+        items.put(item.path("id").asText(), item);
+    }
+
+    private void save() {
+        ObjectNode content = Json.object().put("service", name).put("namespace", "");
+        content.putArray("instances").addAll(items.values());
+        try {
+            cache.replace(content);
+            saveFailed = false;
+        } catch (ConfmanException e) {
+            if (!saveFailed) {
+                options.report(e);
+            }
+            saveFailed = true;
+        }
+    }
+
+    private void publish() {
+        Map<String, Instance> byId = new TreeMap<>();
+        Map<String, Integer> weights = new HashMap<>();
+        items.forEach((id, item) -> {
+            byId.put(id, Json.MAPPER.convertValue(item, Instance.class));
+            weights.put(id, item.path("weight").asInt(1));
+        });
         balancer.update(byId, weights);
         List<Instance> next = List.copyOf(byId.values());
         if (next.equals(instances)) {

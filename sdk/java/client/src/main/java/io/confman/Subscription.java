@@ -39,6 +39,7 @@ final class Subscription {
     private volatile long lostNanos = System.nanoTime();
     private boolean resumed;
     private volatile boolean overLimit;
+    private volatile boolean sealed;
 
     private static final class Connection {
         private String endpoint;
@@ -78,10 +79,21 @@ final class Subscription {
                 boolean late = System.nanoTime() + delayMs * 1_000_000 - deadline > 0;
                 if (e.kind() != Kind.UNAVAILABLE || isClosed() || triedAll() && late
                         || Thread.currentThread().isInterrupted()) {
+                    if (e.kind() == Kind.UNAVAILABLE && late && !sealed && !isClosed()) {
+                        transport.unserved().add(this);
+                    }
                     throw e;
                 }
             }
         }
+    }
+
+    /** Like {@link #first}, but a start during an outage waits for the timeout only once. */
+    JsonNode firstUnlessOutage() {
+        if (!transport.unserved().isEmpty()) {
+            throw new ConfmanException(Kind.UNAVAILABLE, "no server is available");
+        }
+        return first();
     }
 
     /** Passes all further messages to the handler, on a new thread. */
@@ -198,6 +210,11 @@ final class Subscription {
         return overLimit;
     }
 
+    /** Returns whether a member has answered that its secrets are sealed. */
+    boolean wasSealed() {
+        return sealed;
+    }
+
     boolean triedAll() {
         return failures >= transport.endpoints().size();
     }
@@ -212,6 +229,7 @@ final class Subscription {
                     resumed = current.resumes && !current.delivered;
                     current.delivered = true;
                     live = true;
+                    transport.unserved().clear();
                     if (identity == null) {
                         recovered();
                     } else { // so that requests also leave a member that is cut off
@@ -258,6 +276,9 @@ final class Subscription {
             return opened;
         } catch (ConfmanException e) {
             unanswered = e.kind() == Kind.UNAVAILABLE && e.status() != 429 ? unanswered + 1 : 0;
+            if (e.kind() != Kind.UNAVAILABLE) {
+                transport.unserved().clear();
+            }
             drop(retryAfterMs, e.kind() == Kind.UNAVAILABLE);
             throw e;
         }
@@ -271,6 +292,7 @@ final class Subscription {
         if (response.status() != 200) {
             Transport.Reply reply = transport.read(member, response);
             retryAfterMs = reply.retryAfterMs();
+            sealed |= reply.body().path("code").asText().equals("sealed");
             boolean old = reply.body().path("detail").asText()
                     .matches("(unknown query parameter|topic must be).*");
             throw old ? tooOld() : reply.error();
@@ -286,11 +308,13 @@ final class Subscription {
     private boolean isWanted(Connection current, JsonNode message) {
         String type = message.path("type").asText();
         String detail = message.path("detail").asText();
+        sealed |= message.path("code").asText().equals("sealed");
         switch (type) {
             case "welcome" -> {
                 if (!message.path("restart").asBoolean()) {
                     throw tooOld();
                 }
+                transport.owner().learnProject(message.path("project").asText());
                 current.postPath =
                         "/v1/subscribe/" + Identity.encode(message.path("stream").asText());
                 current.silenceMs = 2 * message.path("ping_ms").asLong(30_000);
@@ -422,6 +446,7 @@ final class Subscription {
             return;
         }
         closed.countDown();
+        transport.unserved().remove(this);
         Connection current = connection;
         if (current != null) {
             if (identity != null && current.postPath != null) {

@@ -153,13 +153,18 @@ final class TokenSource {
 
     /** Reads a JWT's {@code exp}. The server verifies the token; this only plans the renewal. */
     private static long expiry(String token) {
+        JsonNode exp = claims(token).path("exp");
+        return exp.isNumber() ? (long) Math.max(0, exp.asDouble() * 1000) : NEVER;
+    }
+
+    /** Returns the unverified claims of a JWT, or a missing node for any other token. */
+    static JsonNode claims(String token) {
         String[] parts = token.split("\\.", -1);
         try {
-            JsonNode exp = parts.length != 3 ? Json.MAPPER.missingNode()
-                    : Json.parse(Base64.getUrlDecoder().decode(parts[1])).path("exp");
-            return exp.isNumber() ? (long) Math.max(0, exp.asDouble() * 1000) : NEVER;
+            return parts.length != 3 ? Json.MAPPER.missingNode()
+                    : Json.parse(Base64.getUrlDecoder().decode(parts[1]));
         } catch (IllegalArgumentException e) {
-            return NEVER;
+            return Json.MAPPER.missingNode();
         }
     }
 }

@@ -20,7 +20,9 @@ import java.util.ArrayList;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
@@ -50,6 +52,9 @@ final class Transport {
     /** Null unless the token comes from a file or a callback. */
     private final TokenSource tokens;
     private final PasswordThrottle throttle;
+    private final boolean needsLogin;
+    private final Owner owner;
+    private final Set<Subscription> unserved = ConcurrentHashMap.newKeySet();
     /** The Authorization header; null without a fixed token, until a password is read. */
     private volatile String authorization;
     private volatile String preferred;
@@ -92,14 +97,17 @@ final class Transport {
         this(options, new PasswordThrottle(System::nanoTime));
     }
 
-    Transport(Options options, PasswordThrottle throttle) {
+    Transport(Options given, PasswordThrottle throttle) {
         this.throttle = throttle;
-        this.options = options;
+        needsLogin = Login.appliesTo(given);
+        options = needsLogin ? new Login(given, System::getenv).completeOptions() : given;
         timeout = options.parsedTimeout();
         endpoints = options.parsedEndpoints();
         Collections.shuffle(endpoints);
         preferred = endpoints.get(0);
         tokens = TokenSource.of(options);
+        owner = new Owner(options,
+                () -> tokens == null ? options.get("token", "").strip() : tokens.lastOrEmpty());
         authorization = options.has("token") ? "Bearer " + options.get("token", "").strip() : null;
         if (authorization != null && !authorization.matches("Bearer [!-~]+")) {
             throw Options.invalid("token", "has characters that no token has");
@@ -131,10 +139,13 @@ final class Transport {
         return tokens;
     }
 
-    /** Returns the environment for messages and cache files. */
-    String environmentName() {
-        return options.environmentName(
-                tokens == null ? options.get("token", "").strip() : tokens.lastOrEmpty());
+    Owner owner() {
+        return owner;
+    }
+
+    /** Returns the subscriptions whose start has found no server, since one last answered. */
+    Set<Subscription> unserved() {
+        return unserved;
     }
 
     /** Returns the URLs of all members, starting with the one to try first. */
@@ -251,7 +262,7 @@ final class Transport {
     }
 
     /** Retries until the timeout while the cluster is unavailable or limits the rate. */
-    private Reply retry(Supplier<Reply> request) {
+    <T> T retry(Supplier<T> request) {
         long deadline = System.nanoTime() + timeout.toNanos();
         for (int failures = 0;; failures++) {
             try {
@@ -286,8 +297,17 @@ final class Transport {
         return sendAs(new Request(endpoint, path, null, identity, null));
     }
 
-    /** Sends with credentials. If they are refused, retries once if their source has others. */
     private Response sendAs(Request request) {
+        Response response = sendWithCredentials(request);
+        if (needsLogin && response.status() == 401) {
+            close(response.body());
+            throw new ConfmanException(Kind.DENIED, Login.MISSING, 401);
+        }
+        return response;
+    }
+
+    /** If the credentials are refused, retries once if their source has others. */
+    private Response sendWithCredentials(Request request) {
         if (tokens != null) {
             return sendWithToken(request);
         }
@@ -350,6 +370,13 @@ final class Transport {
         if (request.identity() != null) {
             builder.header(Identity.HEADER, request.identity().header());
             builder.header("X-Confman-Acks", "applied");
+        }
+        if (options.has("project")) {
+            builder.header("X-Confman-Project", options.get("project", ""));
+            if (options.has("environment")) {
+                builder.header("X-Confman-Environment",
+                        Identity.encode(options.get("environment", "")));
+            }
         }
         if (header != null) {
             builder.header("Authorization", header);

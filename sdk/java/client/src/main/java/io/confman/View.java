@@ -51,6 +51,11 @@ public final class View {
         return new View(prefix, message.path("revision").asLong(), next);
     }
 
+    /** A server may name the project, and so the prefix, only after the subscription has begun. */
+    View withPrefix(String resolved) {
+        return new View(resolved, revision, items);
+    }
+
     public String prefix() {
         return prefix;
     }
@@ -73,6 +78,12 @@ public final class View {
         keys.addAll(other.items.keySet());
         keys.removeIf(key -> items.containsKey(key) && other.items.containsKey(key)
                 && items.get(key).path("value").equals(other.items.get(key).path("value")));
+        return keys;
+    }
+
+    Set<String> unresolvedKeys() {
+        Set<String> keys = new TreeSet<>(items.keySet());
+        keys.removeIf(key -> !items.get(key).has("unresolved"));
         return keys;
     }
 

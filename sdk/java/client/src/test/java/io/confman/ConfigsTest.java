@@ -13,6 +13,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import org.junit.jupiter.api.Assertions;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
@@ -32,6 +33,10 @@ class ConfigsTest {
             Optional<Mode> mode, Optional<Duration> pause, Optional<String> text,
             Optional<byte[]> data, Optional<List<Integer>> ports,
             Optional<Map<String, Integer>> limits) { }
+
+    private static Owner owner(String environment) {
+        return new Owner(Options.from(name -> null).environment(environment), () -> "");
+    }
 
     private static Kinds kinds(String key, String value) {
         return Binder.bind(view("{'key':'app/" + key + "','value':" + value + "}"), Kinds.class);
@@ -131,14 +136,15 @@ class ConfigsTest {
     @Test
     void aPrefixKeepsItsCacheFileInAnyOrder(@TempDir Path folder) {
         Path path = folder.resolve("cache");
-        CacheFile app = CacheFile.choose(path, "prod", "app/", true);
-        CacheFile web = CacheFile.choose(path, "prod", "web/", false);
+        Owner prod = owner("prod");
+        ConfigCache app = ConfigCache.choose(path, prod, "app/", null, true);
+        ConfigCache web = ConfigCache.choose(path, prod, "web/", null, false);
         assertEquals(path, app.path());
-        web.write(View.empty("web/"));
-        assertEquals(web, CacheFile.choose(path, "prod", "web/", true));
-        app.write(View.empty("app/"));
-        assertEquals(web, CacheFile.choose(path, "prod", "web/", true));
-        assertEquals(app, CacheFile.choose(path, "prod", "app/", false));
+        web.write(View.empty("web/"), Assertions::fail);
+        assertEquals(web, ConfigCache.choose(path, prod, "web/", null, true));
+        app.write(View.empty("app/"), Assertions::fail);
+        assertEquals(web, ConfigCache.choose(path, prod, "web/", null, true));
+        assertEquals(app, ConfigCache.choose(path, prod, "app/", null, false));
     }
 
     @Test
@@ -163,23 +169,25 @@ class ConfigsTest {
     @Test
     void theCacheFileHasNoSecretsAndFitsOnePrefix(@TempDir Path folder) throws IOException {
         Path path = folder.resolve("cache");
-        CacheFile cache = new CacheFile(path, "prod", "app/");
+        ConfigCache cache = new ConfigCache(path, owner("prod"), "app/", null);
         cache.write(view("{'key':'app/a','value':0.10},"
-                + "{'key':'app/b','value':'hunter2','secret':true}"));
+                + "{'key':'app/b','value':'hunter2','secret':true}"), Assertions::fail);
         assertFalse(Files.readString(path).contains("hunter2"));
-        assertEquals("{\"a\":0.10}", cache.read().tree().toString());
-        assertEquals(List.of("app/b"), cache.read().omittedSecrets());
-        assertEquals(7, cache.read().revision());
-        assertFails("another environment", new CacheFile(path, "test", "app/")::read);
-        assertFails("another environment", new CacheFile(path, "prod", "web/")::read);
+        assertEquals("{\"a\":0.10}", cache.read(false).view().tree().toString());
+        assertEquals(List.of("app/b"), cache.read(false).view().omittedSecrets());
+        assertEquals(7, cache.read(false).view().revision());
+        assertFails("another environment",
+                () -> new ConfigCache(path, owner("test"), "app/", null).read(false));
+        assertFails("another prefix",
+                () -> new ConfigCache(path, owner("prod"), "web/", null).read(false));
         String good = Files.readString(path);
         String earlier = good.replaceFirst("\"sha256\":\"\\w+\",", "");
         Files.writeString(path, earlier);
-        assertEquals(7, cache.read().revision());
+        assertEquals(7, cache.read(false).view().revision());
         for (String damaged : List.of("", good + "x", good.replace("0.10", "0.11"),
                 earlier.replace("app/a", "a"), earlier.replace("value", "velue"))) {
             Files.writeString(path, damaged);
-            assertFails(path + " is damaged", cache::read);
+            assertFails(path + " is damaged", () -> cache.read(false));
         }
     }
 }

@@ -12,6 +12,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.Assertions;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
@@ -60,9 +61,11 @@ class ListenersTest {
     @Test
     @Timeout(300)
     void aFailingListenerKeepsTheCacheFileAndTheUpdates(@TempDir Path folder) throws Exception {
-        CacheFile cache = new CacheFile(folder.resolve("cache"), "default", "app/");
+        ConfigCache cache = new ConfigCache(folder.resolve("cache"),
+                new Owner(Options.from(name -> null), () -> ""), "app/", null);
         String secret = ",{\"key\":\"app/password\",\"value\":\"hunter2\",\"secret\":true}]";
-        cache.write(View.empty("app/").apply(Json.MAPPER.readTree(view(1).replace("]", secret))));
+        cache.write(View.empty("app/").apply(Json.MAPPER.readTree(view(1).replace("]", secret))),
+                Assertions::fail);
         BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
         HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
         server.createContext("/", this::answer);
@@ -73,11 +76,12 @@ class ListenersTest {
             LiveConfig<Count> config = confman.load("app/", Count.class, ListenersTest::listen);
             assertEquals("two", acknowledgements.take());
             assertEquals("two; starting from the cache file " + cache.path()
-                    + " (a secret is never cached: app/password)", errors.take().getMessage());
+                    + " (it lacks the secrets app/password; set CONFMAN_CACHE_KEY_FILE to cache "
+                    + "them)", errors.take().getMessage());
             send(view(3));
             assertEquals("three", acknowledgements.take());
             assertEquals(1, config.get().count());
-            assertEquals(1, cache.read().revision());
+            assertEquals(1, cache.read(false).view().revision());
             send(view(4));
             assertEquals("accepted", acknowledgements.take());
             assertEquals(4, config.get().count());

@@ -72,7 +72,7 @@ class TokenSourceTest {
                 "\uFEFFcmk_shop--prod_x\r\n".getBytes(UTF_8))) {
             Files.write(file, bytes);
             assertEquals("cmk_shop--prod_x", TokenSource.of(options).current());
-            assertEquals("key:shop--prod", new Transport(options).environmentName());
+            assertEquals("key:shop--prod", new Transport(options).owner().environmentLabel());
         }
         Files.writeString(file, "cmk_shop--prod_x", UTF_16);
         assertFails("is not UTF-8", () -> TokenSource.of(options).current());

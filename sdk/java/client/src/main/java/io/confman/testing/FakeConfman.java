@@ -18,10 +18,33 @@ import java.util.stream.Collectors;
 public final class FakeConfman implements AutoCloseable {
     private final FakeServer server = new FakeServer();
     private final List<ConfmanException> errors = new CopyOnWriteArrayList<>();
-    private final Options options = Options.from(name -> null).backend(server).onError(errors::add);
-    private final Confman client = new Confman(options);
+    private final String project;
+    private final Confman client;
     /** The setters have their own client, so they also work after the application's is closed. */
-    private final Confman writer = new Confman(options);
+    private final Confman writer;
+
+    /** Without a project, keys and names are taken as they are. */
+    public FakeConfman() {
+        this(null);
+    }
+
+    /** The client acts as with the project's key, and the setters also take short names. */
+    public FakeConfman(String project) {
+        this.project = project == null ? "" : project;
+        Options options =
+                Options.from(name -> null).project(project).backend(server).onError(errors::add);
+        client = new Confman(options);
+        writer = new Confman(options);
+    }
+
+    private String fullName(String name, String separator) {
+        return project.isEmpty() || name.startsWith(project + separator) ? name
+                : project + separator + name;
+    }
+
+    private String fullKey(String key) {
+        return key.startsWith("application/") ? key : fullName(key, "/");
+    }
 
     /** Returns the client to give to the code under test. */
     public Confman client() {
@@ -29,18 +52,18 @@ public final class FakeConfman implements AutoCloseable {
     }
 
     public FakeConfman setConfig(String key, Object value) {
-        writer.put(key, value);
+        writer.put(fullKey(key), value);
         return this;
     }
 
     public FakeConfman deleteConfig(String key) {
-        writer.delete(key);
+        writer.delete(fullKey(key));
         return this;
     }
 
     /** Gives a flag one value for all contexts. Null deletes the flag. */
     public FakeConfman setFlag(String name, Object value) {
-        server.setFlag(name, value);
+        server.setFlag(fullName(name, "."), value);
         return this;
     }
 
@@ -53,6 +76,12 @@ public final class FakeConfman implements AutoCloseable {
     /** Also gives each instance a weight. */
     public FakeConfman setInstances(String service, Map<Instance, Integer> weights) {
         server.setInstances(service, weights);
+        return this;
+    }
+
+    /** Takes a lock from its holder, and returns after the holder's listeners have run. */
+    public FakeConfman loseLock(String name) {
+        server.locks().lose(name);
         return this;
     }
 

@@ -31,6 +31,7 @@ final class FakeServer implements Backend {
     private final Map<String, Map<Instance, Integer>> instances = new HashMap<>();
     private final Map<String, JsonNode> registrations = new LinkedHashMap<>();
     private final List<Subscriber> subscribers = new ArrayList<>();
+    private final FakeLocks locks = new FakeLocks();
     private long revision = 1;
 
     /** Each message has the whole state, and is sent only if that differs from the last one. */
@@ -43,6 +44,10 @@ final class FakeServer implements Backend {
                     .set("value", JSON.valueToTree(value));
             return value == null ? flags.remove(name) : flags.put(name, flag);
         });
+    }
+
+    FakeLocks locks() {
+        return locks;
     }
 
     void setInstances(String service, Map<Instance, Integer> weights) {
@@ -71,6 +76,13 @@ final class FakeServer implements Backend {
         }
         if (path.startsWith("/v1/subscribe/")) {
             return acknowledge(Integer.parseInt(path.substring("/v1/subscribe/".length())));
+        }
+        if (path.startsWith("/v1/locks/")) {
+            String[] parts = path.substring("/v1/locks/".length()).split(":");
+            Map<String, String> query = queryOf(uri);
+            return answer(200, body != null ? locks.act(parts[0], parts[parts.length - 1], body)
+                    : locks.read(parts[0], Long.parseLong(query.getOrDefault("token", "0")),
+                            Long.parseLong(query.getOrDefault("wait_ms", "0"))));
         }
         return switch (path) {
             case "/v1/subscribe" -> subscribe(uri);
@@ -127,12 +139,19 @@ final class FakeServer implements Backend {
         return configs.containsKey(key) ? configs.get(key).path("version").asLong() : 0;
     }
 
-    private synchronized Answer subscribe(URI uri) {
+    private static Map<String, String> queryOf(URI uri) {
         Map<String, String> query = new HashMap<>();
-        for (String pair : uri.getRawQuery().split("&")) {
-            String[] parts = pair.split("=", 2);
-            query.put(parts[0], URLDecoder.decode(parts[1], UTF_8));
+        if (uri.getRawQuery() != null) {
+            for (String pair : uri.getRawQuery().split("&")) {
+                String[] parts = pair.split("=", 2);
+                query.put(parts[0], URLDecoder.decode(parts[1], UTF_8));
+            }
         }
+        return query;
+    }
+
+    private synchronized Answer subscribe(URI uri) {
+        Map<String, String> query = queryOf(uri);
         FakeStream stream = new FakeStream();
         stream.add(JSON.createObjectNode().put("type", "welcome").put("resolve", true)
                 .put("restart", true).put("flags", true).put("ping_ms", PING_MS)

@@ -15,6 +15,7 @@ import io.confman.Evaluation;
 import io.confman.FlagStatus;
 import io.confman.FlagStatus.State;
 import io.confman.Flags;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
@@ -45,7 +46,7 @@ final class Provider extends EventProvider {
     private final Consumer<FlagStatus> statusListener =
             status -> announcer.execute(() -> announce(status));
     private final Consumer<Set<String>> listener = names -> emitProviderConfigurationChanged(
-            ProviderEventDetails.builder().flagsChanged(List.copyOf(names)).build());
+            ProviderEventDetails.builder().flagsChanged(withShortNames(names)).build());
     private volatile Flags followed;
     /** The state that OpenFeature knows. */
     private volatile State announced;
@@ -69,6 +70,15 @@ final class Provider extends EventProvider {
         if (status.state() == State.MISSING) {
             throw new ProviderNotReadyError(status.cause());
         }
+    }
+
+    /** An application compares the changed flags with its own names, which may be short. */
+    private List<String> withShortNames(Set<String> names) {
+        List<String> all = new ArrayList<>(names);
+        confman.project().map(project -> project + ".").ifPresent(start -> names.stream()
+                .filter(name -> name.startsWith(start))
+                .forEach(name -> all.add(name.substring(start.length()))));
+        return all;
     }
 
     /** Brings the status up to date at once. OpenFeature must have finished the initialization. */

@@ -15,7 +15,7 @@ import org.springframework.boot.context.config.ConfigDataLocationResolverContext
 import org.springframework.boot.context.config.Profiles;
 import org.springframework.boot.context.properties.bind.Binder;
 
-/** Resolves and loads the locations {@code confman:PREFIX}. */
+/** Resolves and loads the locations {@code confman:PREFIX}, and {@code confman:} for a project. */
 final class ImportLoader implements ConfigDataLocationResolver<Import>, ConfigDataLoader<Import> {
     static final String SCHEME = "confman:";
 
