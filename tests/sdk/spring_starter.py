@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from lib.node import ROOT, Node, free_port
+from lib.projects import Team, enable_auth
 from lib.sdk import SECONDS, Driver, Program, poll, typed
 from lib.seal import make_key
 from lib.web import curl
@@ -115,6 +116,30 @@ def test_flags_token_file_and_strict_reads(node, tmp_path):
             own.start()
             app.await_health(status="UP", connected=True)
             assert app.current()["timeout"] == 5
+
+
+def test_a_project_restarts_during_an_outage(node, tmp_path):
+    (tmp_path / "seal").mkdir()
+    with Node(args=["--seal-key-file", make_key(tmp_path / "seal")]) as own:
+        team = Team(enable_auth(own), "shop")
+        developer = team.rest["developer"]
+        developer.put("secrets/shop/dev/db", dict(data=dict(password="hunter2")))
+        developer.put("flags/shop.new-checkout?environment=dev", dict(enabled=True))
+        for key, value in dict(timeout=5, region="eu",
+                               name="${secret:shop/dev/db#password}").items():
+            developer.put("config/shop/%s?environment=dev" % key, dict(value=value))
+        variables = dict(SPRING_CONFIG_IMPORT="confman:", CONFMAN_TOKEN=team.tokens["dev"],
+                         CONFMAN_CACHE_KEY_FILE=make_key(tmp_path))
+
+        def run(**more):
+            with contextlib.closing(
+                    Application(tmp_path, own.endpoint, **variables, **more)) as app:
+                app.expect("config", timeout=5, name="hunter2")
+                assert app.ask("flag", "flag")["on"]
+                assert app.finish() == 0, app.output()
+        run()
+        own.stop()
+        run(CONFMAN_TIMEOUT="1")
 
 
 def test_what_running_beans_do_not_get(node, tmp_path):

@@ -39,6 +39,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     /// <summary>False if the application has created it, and so must dispose of it.</summary>
     internal bool IsOwnedByHost { get; init; }
 
+    internal bool IsClosing => _closed.IsCancellationRequested;
+
     internal Settings Settings { get; }
 
     internal Transport Transport { get; }

@@ -56,7 +56,7 @@ public sealed partial class ConfmanClient
                     () => calls.AwaitOtherLeaderAsync(known, stop.Token), stop.Token)
                     .ConfigureAwait(false);
             }
-            catch (OperationCanceledException) when (_closed.IsCancellationRequested)
+            catch (OperationCanceledException) when (IsClosing)
             {
                 yield break;
             }

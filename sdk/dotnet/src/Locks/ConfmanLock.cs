@@ -144,6 +144,8 @@ public sealed class ConfmanLock : IAsyncDisposable
                 var answer = await _calls.PostAsync("acquire",
                     new { id = _id, ttl_ms = Millis(_ttl), wait_ms = Millis(wait), value },
                     Limit(wait), _ended.Token);
+                // A client that is closing releases its locks, and may pass one on to itself.
+                ObjectDisposedException.ThrowIf(_client.IsClosing, _client);
                 if (!answer.IsTrue("held") && Since(start) >= timeout)
                 {
                     return false;

@@ -152,7 +152,8 @@ public final class FencedLock implements AutoCloseable {
     }
 
     private synchronized boolean take(JsonNode answer, long sentNanos) {
-        if (state == State.WAITING) {
+        // A client that is closing releases its locks one by one, and may pass one on to itself.
+        if (state == State.WAITING && !locks.isClosed()) {
             state = State.HELD;
             grant = answer;
             extend(sentNanos);

@@ -135,6 +135,10 @@ final class Locks {
         closers.add(closer);
     }
 
+    synchronized boolean isClosed() {
+        return closed;
+    }
+
     synchronized void remove(Runnable closer) {
         closers.remove(closer);
     }

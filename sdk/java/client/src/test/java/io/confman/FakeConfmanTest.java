@@ -25,6 +25,17 @@ class FakeConfmanTest {
     }
 
     @Test
+    void namesMayLeaveOutTheProject() {
+        try (FakeConfman shop = new FakeConfman("shop").setConfig("count", 3).setFlag("on", true)) {
+            assertEquals(new Count(3), shop.client().load(Count.class).get());
+            assertTrue(shop.client().flags().enabled("shop.on", Map.of()));
+            Evaluation result = shop.client().flags().evaluate("on", Map.of());
+            assertEquals(List.of("shop.on", true), List.of(result.flag(), result.value()));
+        }
+        assertThrows(ConfmanException.class, () -> new FakeConfman("Shop"));
+    }
+
+    @Test
     void aChangeIsAppliedOrRefusedBeforeTheSetterReturns() {
         fake.setConfig("app/count", 0);
         List<Integer> seen = new ArrayList<>();

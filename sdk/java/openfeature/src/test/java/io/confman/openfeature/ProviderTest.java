@@ -19,13 +19,14 @@ class ProviderTest {
     @Test
     @Timeout(300)
     void translatesContextsResultsAndChanges() throws Exception {
-        try (FakeConfman fake = new FakeConfman().setFlag("limits", Map.of("a", List.of(1)))) {
+        try (FakeConfman fake = new FakeConfman("shop")) {
+            fake.setFlag("limits", Map.of("a", List.of(1)));
             Client client = ConfmanFlags.install(fake.client());
             CompletableFuture<List<String>> changed = new CompletableFuture<>();
             client.onProviderConfigurationChanged(
                     event -> changed.complete(event.getFlagsChanged()));
             fake.setFlag("size", 2);
-            assertEquals(List.of("size"), changed.get());
+            assertEquals(List.of("shop.size", "size"), changed.get());
 
             List<Map<String, ?>> contexts = new ArrayList<>();
             fake.client().flags().onEvaluation((result, context) -> contexts.add(context));
