@@ -139,7 +139,7 @@ internal sealed class ConfigFeed : Subscription
 
     private static string Describe(Owner owner, string prefix) =>
         (Owner.PrefixIn(owner.Project, prefix) is { Length: > 0 } known ? $"prefix \"{known}\""
-            : "the configs") + $" in environment {owner.EnvironmentName}";
+            : "the configs") + $" in {owner.EnvironmentName}";
 
     private static string ChangedKeys(ConfigItem[] before, ConfigItem[] after) =>
         string.Join(", ", before.Concat(after).GroupBy(item => item.Key)

@@ -142,11 +142,13 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
         {
             // A start during an outage waits for the timeout only once.
             var others = client.Parts<Subscription>();
-            if (Slot == 0 && others.All(other => other.Outage is not null)
-                && others.Any(other => other is { _reported: "outage", WasSealed: false }))
+            var unserved =
+                Array.FindAll(others, other => other is { _reported: "outage", WasSealed: false });
+            if (Slot == 0 && unserved is not [] && others.All(other => other.Outage is not null))
             {
                 _reported = "outage";
-                StartOffline(new ConfmanUnavailableException("no server is available"));
+                StartOffline(new ConfmanUnavailableException(unserved.Any(each => each.Slot > 0)
+                    ? "the configs have found no server" : "no server is available"));
                 MarkStarted();
             }
             for (int index = transport.Preferred; !_isClosing && !Started.IsFaulted;)

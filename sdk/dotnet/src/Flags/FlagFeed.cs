@@ -30,8 +30,7 @@ internal sealed class FlagFeed : Subscription
     private bool _isSaveFailing;
 
     public FlagFeed(ConfmanClient client, Action<IReadOnlyList<string>> onChange)
-        : base(client, "flags",
-            "the flags of environment " + client.Settings.Owner.EnvironmentName)
+        : base(client, "flags", "the flags of " + client.Settings.Owner.EnvironmentName)
     {
         _onChange = onChange;
         _cache = Settings.CacheFile is { } path ? new(path + ".flags", Settings.Owner) : null;

@@ -82,7 +82,7 @@ public final class ConfigFeed implements AutoCloseable {
     private String subject() {
         String resolved = Owner.prefixIn(owner.project(), prefix);
         return (resolved.isEmpty() ? "the configs" : "the prefix \"" + resolved + "\"")
-                + " in the environment " + owner.environmentName();
+                + " in " + owner.environmentName();
     }
 
     public Status status() {

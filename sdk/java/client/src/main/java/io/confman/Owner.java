@@ -58,10 +58,10 @@ final class Owner {
         return options.get("environment", isKey ? KEY_LABEL + parts[1] : "default");
     }
 
-    /** Returns the environment for messages. */
+    /** Returns the environment for messages. A key may have any name, which does not show it. */
     String environmentName() {
         String label = environmentLabel();
-        return label.startsWith(KEY_LABEL) ? label.substring(label.indexOf("--") + 2) : label;
+        return label.startsWith(KEY_LABEL) ? "the key's environment" : label;
     }
 
     /** Returns the issuer and subject of a JWT, which shows no environment, or else "". */

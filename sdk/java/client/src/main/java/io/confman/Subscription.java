@@ -91,7 +91,9 @@ final class Subscription {
     /** Like {@link #first}, but a start during an outage waits for the timeout only once. */
     JsonNode firstUnlessOutage() {
         if (!transport.unserved().isEmpty()) {
-            throw new ConfmanException(Kind.UNAVAILABLE, "no server is available");
+            boolean areConfigs = transport.unserved().stream().anyMatch(s -> s.identity != null);
+            throw new ConfmanException(Kind.UNAVAILABLE,
+                    areConfigs ? "the configs have found no server" : "no server is available");
         }
         return first();
     }
