@@ -19,7 +19,10 @@ type ServiceOptions struct {
 // Pick returns the instances in turn, or as ServiceOptions says. It sends no request.
 func (s *Service) Pick() (Instance, error) {
 	list := s.Instances()
-	if len(list) == 0 {
+	if len(list) == 0 && !s.hasAnswer.Load() {
+		return Instance{}, fmt.Errorf("service %s has %w: no server has answered yet", s.name,
+			ErrNoInstances)
+	} else if len(list) == 0 {
 		return Instance{}, fmt.Errorf("service %s has %w", s.name, ErrNoInstances)
 	}
 	if avoided := s.stillAvoided(); len(avoided) > 0 {

@@ -1,10 +1,11 @@
-// Package confman provides typed configs that reload live, flags and service discovery, from a
-// confman cluster. Create a Client with New, then call Load.
+// Package confman provides typed configs that reload live, flags, service discovery and locks, from
+// a confman cluster. Create a Client with New, then call Load.
 package confman
 
 import (
 	"bytes"
 	"context"
+	"crypto/cipher"
 	"crypto/rand"
 	"crypto/tls"
 	"encoding/binary"
@@ -141,7 +142,11 @@ type Client struct {
 	tokens        *tokenSource           // replaces authorization if it is set
 	throttle      passwordThrottle
 	hasWritten    atomic.Bool
-	flags         atomic.Pointer[Flags] // set under mu
+	flags         atomic.Pointer[Flags]  // set under mu
+	project       atomic.Pointer[string] // nil until it is known, and "" if there is none
+	cacheKey      cipher.AEAD
+	closing       chan struct{}  // closed by Close
+	lockWork      sync.WaitGroup // the held locks, the waits for locks, and the observers
 
 	// Tests replace these.
 	now                      func() time.Time
@@ -170,6 +175,9 @@ func New(options Options) (*Client, error) {
 	if err := c.loadCredentials(); err != nil {
 		return nil, err
 	}
+	if c.cacheKey, err = readCacheKey(options.CacheKeyFile); err != nil {
+		return nil, err
+	}
 	if c.labels, err = options.labels(); err != nil {
 		return nil, err
 	}
@@ -193,16 +201,17 @@ func New(options Options) (*Client, error) {
 
 func newClient(options Options) *Client {
 	c := &Client{options: options, now: time.Now, usageInterval: time.Minute,
-		saveDelay: 2 * time.Second, streams: map[*stream]bool{},
+		saveDelay: 2 * time.Second, streams: map[*stream]bool{}, closing: make(chan struct{}),
 		registrations: map[*Registration]bool{}, lists: map[string]*instanceList{}}
 	c.throttle.now = time.Now
+	c.adoptProject(options.Project)
 	c.authorization.Store(new(string))
 	return c
 }
 
 func init() {
-	double.NewClient = func(server http.RoundTripper, onError func(error)) any {
-		c := newClient(Options{Name: "test", Timeout: time.Minute, OnError: onError})
+	double.NewClient = func(server http.RoundTripper, project string, onError func(error)) any {
+		c := newClient(Options{Name: "test", Project: project, Timeout: time.Minute, OnError: onError})
 		c.endpoints = []*endpoint{{"confmantest", "memory://confmantest", &http.Transport{}}}
 		c.endpoints[0].transport.RegisterProtocol("memory", server)
 		return c
@@ -215,8 +224,9 @@ func (c *Client) String() string { return "confman.Client(" + c.options.Name + "
 // GoString omits the credentials.
 func (c *Client) GoString() string { return c.String() }
 
-// Close announces an orderly shutdown, ends all subscriptions, deregisters all instances, and sends
-// the evaluation counts of flags. It waits for running callbacks, so do not call it from one.
+// Close announces an orderly shutdown, ends all subscriptions, releases all locks, deregisters all
+// instances, and sends the evaluation counts of flags. It waits for running callbacks, so do not
+// call it from one.
 func (c *Client) Close() (err error) {
 	c.mu.Lock()
 	var streams []*stream // each stays in c.streams until its callbacks have returned
@@ -224,6 +234,9 @@ func (c *Client) Close() (err error) {
 		streams = append(streams, s)
 	}
 	registrations, flags := c.registrations, c.flags.Load()
+	if !c.closed {
+		close(c.closing)
+	}
 	c.closed, c.registrations = true, nil
 	c.mu.Unlock()
 	for _, s := range streams {
@@ -237,6 +250,7 @@ func (c *Client) Close() (err error) {
 	if flags != nil {
 		flags.close()
 	}
+	c.lockWork.Wait()
 	for _, e := range c.endpoints {
 		e.transport.CloseIdleConnections()
 	}
@@ -309,7 +323,10 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request, authoriza
 	if len(r.body) > 0 {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if strings.HasPrefix(r.path, "/ofrep/") && c.options.Environment != "" {
+	if c.options.Project != "" {
+		req.Header.Set("X-Confman-Project", c.options.Project)
+	}
+	if c.options.Environment != "" && (c.options.Project != "" || strings.HasPrefix(r.path, "/ofrep/")) {
 		req.Header.Set("X-Confman-Environment", c.options.Environment)
 	}
 	if r.identity != "" {
@@ -325,9 +342,20 @@ func (c *Client) sendOnce(ctx context.Context, e *endpoint, r request, authoriza
 	return e.transport.RoundTrip(req)
 }
 
-// send makes an authenticated request to one member. If a password is refused, it tries once more,
-// because the password file or the server's users may just have changed.
+// send makes an authenticated request to one member.
 func (c *Client) send(ctx context.Context, e *endpoint, r request) (*http.Response, error) {
+	resp, err := c.sendWithCredentials(ctx, e, r)
+	if err != nil || resp.StatusCode != http.StatusUnauthorized || !c.options.needsLogin {
+		return resp, err
+	}
+	resp.Body.Close()
+	return withBody(*resp, []byte(notLoggedIn)), nil
+}
+
+// sendWithCredentials tries once more if a password is refused, because the password file or the
+// server's users may just have changed.
+func (c *Client) sendWithCredentials(ctx context.Context, e *endpoint, r request,
+) (*http.Response, error) {
 	if c.tokens != nil {
 		return c.sendWithToken(ctx, e, r)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"os"
 	"reflect"
 	"strconv"
 	"strings"
@@ -27,10 +28,11 @@ import (
 // any, or a struct, pointer, slice or string-keyed map of these. Text is converted to the field's
 // type. Configs without a field are ignored.
 type Spec[T any] struct {
+	// Prefix is by default that of the project, or empty if there is no project.
 	Prefix string
 
-	// CacheFile keeps the last accepted configs, without secrets, for a start while no server is
-	// available. The default is Options.CacheFile. Each Config needs its own file.
+	// CacheFile keeps the last accepted configs for a start while no server is available; secrets
+	// need Options.CacheKeyFile. The default is Options.CacheFile. Each Config needs its own file.
 	CacheFile string
 
 	// Validate checks a snapshot before it becomes visible. An error or a panic refuses it.
@@ -92,14 +94,17 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	if spec.OnError == nil {
 		spec.OnError = client.report
 	}
-	l := &loader[T]{Config: c, spec: spec, cache: cacheFile{
-		first(spec.CacheFile, client.options.CacheFile), client.environmentLabel(), spec.Prefix}}
-	c.stream = &stream{client: client, kind: "view", cacheFile: l.cache.path, query: l.query,
-		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
-		subject: fmt.Sprintf("prefix %q in environment %s", spec.Prefix, l.cache.environment)}
-	if deadline, ok := ctx.Deadline(); ok {
-		c.stream.giveUp = deadline.Add(-time.Until(deadline) / 5)
+	spec.CacheFile = first(spec.CacheFile, client.options.CacheFile)
+	if spec.CacheFile == "" && client.cacheKey != nil {
+		return errors.New("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE")
 	}
+	l, subject := &loader[T]{Config: c, spec: spec}, "the configs"
+	if spec.Prefix != "" {
+		subject = fmt.Sprintf("prefix %q", spec.Prefix)
+	}
+	c.stream = &stream{client: client, kind: "view", cacheFile: spec.CacheFile, query: l.query,
+		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
+		subject: subject + " in environment " + client.environmentName(), giveUp: giveUpFor(ctx)}
 	client.mu.Lock()
 	err := c.stream.start()
 	client.mu.Unlock()
@@ -116,7 +121,7 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 type loader[T any] struct {
 	*Config[T]
 	spec     Spec[T]
-	cache    cacheFile
+	label    string          // the environment's, for offered
 	server   map[string]item // the server's last state, which may have been refused
 	running  []item          // the source of the snapshot
 	revision int64           // of running
@@ -124,8 +129,21 @@ type loader[T any] struct {
 	ack      map[string]any  // the response to offered; nil if none is to be sent
 }
 
+func (l *loader[T]) prefix() string {
+	return first(l.spec.Prefix, prefixOf(l.stream.client.Project()))
+}
+
+func (l *loader[T]) cache() cacheFile {
+	client := l.stream.client
+	file := client.cacheFile(l.spec.CacheFile)
+	file.prefix, file.prefixIsUnknown = l.prefix(), l.spec.Prefix == "" && client.project.Load() == nil
+	return file
+}
+
+// query leaves the project of a key to the server.
 func (l *loader[T]) query() url.Values {
-	return l.stream.client.inEnvironment(url.Values{"prefix": {l.spec.Prefix}, "resolve": {"true"},
+	prefix := first(l.spec.Prefix, prefixOf(l.stream.client.options.Project))
+	return l.stream.client.inEnvironment(url.Values{"prefix": {prefix}, "resolve": {"true"},
 		"runs": {strconv.FormatInt(l.revision, 10)}})
 }
 
@@ -148,10 +166,10 @@ func (l *loader[T]) onView(m *message) error {
 		items = append(items, l.server[key])
 	}
 	label := l.stream.client.environmentLabel() // a key can be replaced, or come from a callback
-	if l.stream.renewed && label == l.cache.environment && reflect.DeepEqual(items, l.offered) {
+	if l.stream.renewed && label == l.label && reflect.DeepEqual(items, l.offered) {
 		return l.repeatAck(m.Revision)
 	}
-	l.cache.environment = label
+	l.label = label
 	ack := map[string]any{"type": "ack", "revision": m.Revision}
 	l.offered, l.ack = items, ack
 	refusal := l.apply(items, m.Revision)
@@ -161,9 +179,8 @@ func (l *loader[T]) onView(m *message) error {
 	} else if refusal != nil {
 		ack["error"] = ackText(refusal)
 		refusal = fmt.Errorf("revision %d was refused: %w", m.Revision, refusal)
-	} else if err := l.cache.write(items, m.Revision); err != nil {
-		l.spec.OnError(err)
 	}
+	l.updateCache(refusal == nil)
 	err := l.acknowledge()
 	if refusal != nil && l.stream.started() {
 		l.spec.OnError(refusal)
@@ -172,6 +189,18 @@ func (l *loader[T]) onView(m *message) error {
 	}
 	l.stream.settle(nil)
 	return err
+}
+
+func (l *loader[T]) updateCache(isAccepted bool) {
+	var err error
+	if isAccepted {
+		err = l.cache().write(l.running, l.revision)
+	} else {
+		err = l.cache().dropWithdrawnSecrets(l.server)
+	}
+	if err != nil {
+		l.spec.OnError(err)
+	}
 }
 
 func (l *loader[T]) acknowledge() error {
@@ -218,12 +247,12 @@ func ackText(err error) string {
 // apply makes items the running state, or changes nothing and returns the reason.
 func (l *loader[T]) apply(items []item, revision int64) error {
 	l.stream.states.Store(&[][]item{items, l.running})
-	tree, err := nest(items, l.spec.Prefix)
+	tree, err := nest(items, l.prefix())
 	if err != nil {
 		return err
 	}
 	next, previous := new(T), l.Get()
-	if err := bind(reflect.ValueOf(next).Elem(), tree, l.spec.Prefix); err != nil {
+	if err := bind(reflect.ValueOf(next).Elem(), tree, l.prefix()); err != nil {
 		return err
 	}
 	before := l.stream.client.states() // another Config may replace a secret during a callback
@@ -265,27 +294,44 @@ func attempt(call func() error) (err error) {
 	return call()
 }
 
+// readCache prefers the encrypted file. The note says what is missing, and why.
+func (l *loader[T]) readCache() (content cacheContent, note string, err error) {
+	file, advice := l.cache(), "; set CONFMAN_CACHE_KEY_FILE to cache them"
+	if file.key != nil {
+		advice = ""
+		if content, _, err = file.secrets().read(); err == nil && !l.stream.foundSealed {
+			return content, "", nil
+		} else if err == nil { // sealing a server also locks the secrets that its clients have cached
+			err = errors.New("the server is sealed")
+		}
+		if !errors.Is(err, os.ErrNotExist) {
+			note = fmt.Sprintf(" (%s is not used: %v)", file.secrets().path, err)
+		}
+	}
+	content, secrets, err := file.plain().read()
+	if len(secrets) > 0 {
+		content.Revision = 0 // without its secrets, the application does not run that revision
+		note += " (it lacks the secrets " + strings.Join(secrets, ", ") + advice + ")"
+	}
+	return content, note, err
+}
+
 func (l *loader[T]) startFromCache(cause error) error {
-	if l.cache.path == "" {
+	path := l.spec.CacheFile
+	if path == "" {
 		return cause
 	}
 	if l.stream.client.options.StrictReads {
 		return fmt.Errorf("%w; strict reads do not start from the cache file", cause)
 	}
-	l.cache.environment = l.stream.client.environmentLabel()
-	items, secrets, revision, err := l.cache.read()
-	note := ""
-	if len(secrets) > 0 {
-		revision = 0 // without its secrets, the application does not run that revision
-		note = " (secrets are not cached, so it lacks " + strings.Join(secrets, ", ") + ")"
-	}
+	content, note, err := l.readCache()
 	if err == nil {
-		err = l.apply(items, revision)
+		l.stream.client.adoptProject(content.Project)
+		err = l.apply(content.Configs, content.Revision)
 	}
 	if err != nil {
-		return fmt.Errorf("%w; cannot start from cache file %s%s: %v",
-			cause, l.cache.path, note, err)
+		return fmt.Errorf("%w; cannot start from cache file %s%s: %v", cause, path, note, err)
 	}
-	l.spec.OnError(fmt.Errorf("%w; started from cache file %s%s", cause, l.cache.path, note))
+	l.spec.OnError(fmt.Errorf("%w; started from cache file %s%s", cause, path, note))
 	return nil
 }

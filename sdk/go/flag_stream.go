@@ -17,10 +17,10 @@ func startFlags(ctx context.Context, c *Client) *Flags {
 		status: FlagStatus{FlagsMissing, errors.New("no server has answered yet")}}
 	s := &stream{client: c, kind: "flags", query: f.query, handle: f.onFlags, ended: f.onEnd,
 		fallback: f.startFromCache, report: c.report, cacheFile: f.cache().path,
-		subject: "the flags in environment " + c.environmentLabel(),
+		subject: "the flags in environment " + c.environmentName(),
 		giveUp:  time.Now().Add(c.options.Timeout)}
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(s.giveUp) {
-		s.giveUp = deadline.Add(-time.Until(deadline) / 5)
+		s.giveUp = giveUpFor(ctx)
 	}
 	f.stream = s
 	if err := s.start(); err != nil {
@@ -149,7 +149,7 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 	case set != nil && set.Remote:
 		f.answered(invalid)
 	case set == nil || triedAll: // Another member may still send the flags that are in use.
-		f.replace(&flagSet{Name: f.client.environmentLabel(), Remote: true}, invalid)
+		f.replace(&flagSet{Name: f.client.environmentName(), Remote: true}, invalid)
 	}
 	s.settle(nil)
 	return true
@@ -186,22 +186,19 @@ func (f *Flags) cache() cacheFile {
 	if f.client.options.CacheFile == "" {
 		return cacheFile{}
 	}
-	return cacheFile{f.client.options.CacheFile + ".flags", f.client.environmentLabel(), ""}
+	return f.client.cacheFile(f.client.options.CacheFile + ".flags").plain()
 }
 
 // read also restores the kept results.
 func (f *Flags) read() (*flagSet, error) {
 	var content flagsContent
-	file := f.cache()
-	if err := file.load(&content, &content.cacheHeader); err != nil {
+	if err := f.cache().load(&content, &content.cacheHeader); err != nil {
 		return nil, err
 	}
 	if content.Flags == nil {
 		return nil, errDamaged
 	}
-	if content.Environment != file.environment {
-		return nil, fmt.Errorf("it is for environment %q", content.Environment)
-	}
+	f.client.adoptProject(content.Project)
 	set := content.flagSet
 	set.flags = map[string]*compiledFlag{}
 	set.add(content.Flags, &flagSet{}, &f.usage)

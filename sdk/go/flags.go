@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 )
@@ -61,6 +62,8 @@ func cloneJSON(value any) any {
 // Flags evaluates the flags of the Client's environment in the process, and follows their changes.
 // It asks a server only for what it cannot evaluate itself; the ctx of an evaluation limits that
 // request. It is safe for concurrent use.
+//
+// A project's flag may be named without the project. Results and listeners get the full name.
 type Flags struct {
 	client  *Client
 	stream  *stream
@@ -202,6 +205,22 @@ func (f *Flags) callHooks(result *Evaluation, user FlagContext) {
 	}
 }
 
+// find returns the full name of a flag, and its compiled form if there is one. A flag that has
+// exactly this name comes before the project's.
+func (f *Flags) find(set *flagSet, name string) (string, *compiledFlag) {
+	project := f.client.Project()
+	if flag := set.flags[name]; flag != nil || project == "" {
+		return name, flag
+	}
+	if strings.HasPrefix(name, project+".") || (set.Remote && strings.Contains(name, ".")) {
+		return name, nil
+	}
+	if flag := set.flags[project+"."+name]; flag != nil {
+		return flag.source.Name, flag
+	}
+	return project + "." + name, nil
+}
+
 func (f *Flags) resolve(ctx context.Context, name string, user FlagContext) *Evaluation {
 	set := f.set.Load()
 	if set == nil {
@@ -212,7 +231,8 @@ func (f *Flags) resolve(ctx context.Context, name string, user FlagContext) *Eva
 		return failedEvaluation(name, "local", "PROVIDER_NOT_READY",
 			"the flags are not loaded: "+cause)
 	}
-	if flag := set.flags[name]; flag != nil {
+	name, flag := f.find(set, name)
+	if flag != nil {
 		if result := flag.evaluate(set, user); result != nil {
 			return result
 		}

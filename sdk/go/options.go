@@ -44,6 +44,14 @@ type Options struct {
 	// is tried at least once (CONFMAN_TIMEOUT; 5s).
 	Timeout time.Duration
 
+	// Project is by default that of a project's key (CONFMAN_PROJECT). If it is set and there are no
+	// credentials, the Client uses the login that confman login has saved.
+	Project string
+
+	// CacheKeyFile has 32 bytes (CONFMAN_CACHE_KEY_FILE). With it, secrets and the instances of
+	// services are cached too, encrypted.
+	CacheKeyFile string
+
 	Environment string            // CONFMAN_ENVIRONMENT; that of a project's key, or "default"
 	Name        string            // CONFMAN_CLIENT; the name of the executable
 	Instance    string            // CONFMAN_INSTANCE; unique to this Client
@@ -57,6 +65,8 @@ type Options struct {
 
 	// OnError receives background errors, possibly from several goroutines. The default logs them.
 	OnError func(error)
+
+	needsLogin bool
 }
 
 // String omits the credentials.
@@ -77,8 +87,8 @@ func first(values ...string) string {
 }
 
 func (o *Options) setDefaults() (err error) {
-	if len(o.Endpoints) == 0 {
-		o.Endpoints = strings.Split(first(os.Getenv("CONFMAN_ENDPOINT"), "127.0.0.1:2379"), ",")
+	if text := os.Getenv("CONFMAN_ENDPOINT"); len(o.Endpoints) == 0 && text != "" {
+		o.Endpoints = strings.Split(text, ",")
 	}
 	o.CACert = first(o.CACert, os.Getenv("CONFMAN_CACERT"))
 	o.Cert = first(o.Cert, os.Getenv("CONFMAN_CERT"))
@@ -88,6 +98,7 @@ func (o *Options) setDefaults() (err error) {
 	o.Instance = first(o.Instance, os.Getenv("CONFMAN_INSTANCE"),
 		fmt.Sprintf("%.64s/%d/%08x", hostname(), os.Getpid(), random(1<<32)))
 	o.CacheFile = first(o.CacheFile, os.Getenv("CONFMAN_CACHE_FILE"))
+	o.CacheKeyFile = first(o.CacheKeyFile, os.Getenv("CONFMAN_CACHE_KEY_FILE"))
 	for name, option := range map[string]*bool{"CONFMAN_STRICT_READS": &o.StrictReads,
 		"CONFMAN_INSECURE_SKIP_TLS_VERIFY": &o.InsecureSkipVerify} {
 		if text := os.Getenv(name); text != "" && !*option {
@@ -102,17 +113,35 @@ func (o *Options) setDefaults() (err error) {
 	if o.Timeout <= 0 {
 		return errors.New("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s")
 	}
-	return o.setCredentials()
+	if err = o.setCredentials(); err == nil {
+		err = o.setProject()
+	}
+	if len(o.Endpoints) == 0 {
+		o.Endpoints = []string{"127.0.0.1:2379"}
+	}
+	return err
 }
 
-// environmentLabel is the environment in messages and cache files. If the server chooses it, the
-// label names a project's key, so that no application starts with the file of another key.
-func (c *Client) environmentLabel() string {
-	o, token := &c.options, c.options.Token
+func (c *Client) token() string {
 	if c.tokens != nil {
-		token = c.tokens.current()
+		return c.tokens.current()
 	}
-	parts := strings.Split(token, "_")
+	return c.options.Token
+}
+
+// environmentName is the environment in messages.
+func (c *Client) environmentName() string {
+	label := c.environmentLabel()
+	if _, name, _ := strings.Cut(label, "--"); strings.HasPrefix(label, "key:") {
+		return name
+	}
+	return label
+}
+
+// environmentLabel is the environment in cache files. If the server chooses it, the label names a
+// project's key, so that no application starts with the file of another key.
+func (c *Client) environmentLabel() string {
+	o, parts := &c.options, strings.Split(c.token(), "_")
 	if o.Environment == "" && len(parts) > 2 && parts[0] == "cmk" && strings.Contains(parts[1], "--") {
 		return "key:" + parts[1]
 	}

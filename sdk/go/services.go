@@ -2,11 +2,13 @@ package confman
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"os"
 	"reflect"
 	"strconv"
 	"sync"
@@ -210,6 +212,7 @@ type instanceList struct {
 	instances atomic.Pointer[[]Instance]
 	avoided   atomic.Pointer[map[string]time.Time] // until when, by ID
 	avoiding  sync.Mutex
+	hasAnswer atomic.Bool
 
 	mu        sync.Mutex // held while listeners run
 	listeners []func([]Instance)
@@ -217,6 +220,8 @@ type instanceList struct {
 
 // Service returns the live list of a service. The first call for a name subscribes, and later
 // calls share that subscription until the Client is closed. ctx limits only this call.
+//
+// If no server answers, the list starts with the cached instances or with none, and fills later.
 func (c *Client) Service(ctx context.Context, name string) (*Service, error) {
 	return c.ServiceWith(ctx, name, ServiceOptions{})
 }
@@ -224,7 +229,7 @@ func (c *Client) Service(ctx context.Context, name string) (*Service, error) {
 // ServiceWith is like Service, with options for Pick. Equal options give the same Service.
 func (c *Client) ServiceWith(ctx context.Context, name string, options ServiceOptions,
 ) (*Service, error) {
-	s, err := c.findService(name, options)
+	s, err := c.findService(ctx, name, options)
 	if err == nil {
 		err = s.stream.wait(ctx)
 	}
@@ -234,7 +239,8 @@ func (c *Client) ServiceWith(ctx context.Context, name string, options ServiceOp
 	return s, nil
 }
 
-func (c *Client) findService(name string, options ServiceOptions) (*Service, error) {
+func (c *Client) findService(ctx context.Context, name string, options ServiceOptions,
+) (*Service, error) {
 	if name == "" {
 		return nil, errors.New("the name is empty")
 	}
@@ -245,7 +251,7 @@ func (c *Client) findService(name string, options ServiceOptions) (*Service, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	list, err := c.findList(name)
+	list, err := c.findList(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -258,7 +264,7 @@ func (c *Client) findService(name string, options ServiceOptions) (*Service, err
 }
 
 // findList subscribes if necessary. The caller holds c.mu.
-func (c *Client) findList(name string) (*instanceList, error) {
+func (c *Client) findList(ctx context.Context, name string) (*instanceList, error) {
 	if s := c.lists[name]; s != nil && !s.stream.stopped.Load() {
 		return s, nil
 	}
@@ -267,13 +273,50 @@ func (c *Client) findList(name string) (*instanceList, error) {
 	s.avoided.Store(&map[string]time.Time{})
 	query := url.Values{"topic": {"services"}, "service": {name}, "ns": {c.options.Namespace}}
 	s.stream = &stream{client: c, kind: "services", handle: s.onServices, report: c.report,
-		query: func() url.Values { return query }, fallback: func(err error) error { return err },
-		subject: "service " + name}
+		query: func() url.Values { return query }, fallback: s.startFromCache,
+		subject: "service " + name, giveUp: giveUpFor(ctx)}
+	s.instances.Store(&[]Instance{})
 	if err := s.stream.start(); err != nil {
 		return nil, err
 	}
 	c.lists[name] = s
 	return s, nil
+}
+
+type instancesContent struct {
+	cacheHeader
+	Service   string     `json:"service"`
+	Instances []Instance `json:"instances"`
+}
+
+// cache has no path unless there is a key.
+func (s *instanceList) cache() cacheFile {
+	c := s.stream.client
+	if c.options.CacheFile == "" || c.cacheKey == nil {
+		return cacheFile{}
+	}
+	hash := sha256.Sum256([]byte(c.options.Namespace + "/" + s.name))
+	return c.cacheFile(fmt.Sprintf("%s.service.%x", c.options.CacheFile, hash[:8]))
+}
+
+// startFromCache never fails, so that the application starts, and the subscription keeps trying.
+func (s *instanceList) startFromCache(cause error) error {
+	var content instancesContent
+	file, outcome, err := s.cache(), "has no instances yet", os.ErrNotExist
+	if file.path != "" {
+		err = file.load(&content, &content.cacheHeader)
+	}
+	if err == nil && content.Service != s.name {
+		err = errors.New("it is for " + content.Service)
+	}
+	if err == nil {
+		s.instances.Store(&content.Instances)
+		outcome = "started from cache file " + file.path
+	} else if !errors.Is(err, os.ErrNotExist) {
+		outcome += fmt.Sprintf("; %s is not used: %v", file.path, err)
+	}
+	s.stream.report(fmt.Errorf("%w; service %s %s", cause, s.name, outcome))
+	return nil
 }
 
 func (s *instanceList) onServices(m *message) error {
@@ -290,9 +333,17 @@ func (s *instanceList) onServices(m *message) error {
 	for _, id := range sortedKeys(s.known) {
 		list = append(list, s.known[id])
 	}
+	isNew := !reflect.DeepEqual(*s.instances.Load(), list)
+	if file := s.cache(); file.path != "" && (isNew || m.Full) {
+		if err := file.store(instancesContent{file.header(), s.name, list}); err != nil {
+			s.stream.report(err)
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !reflect.DeepEqual(s.instances.Swap(&list), &list) {
+	s.instances.Store(&list)
+	s.hasAnswer.Store(true)
+	if isNew {
 		for _, listener := range s.listeners {
 			listener(list)
 		}

@@ -24,7 +24,7 @@ var (
 // message has the fields of all server messages that this package uses.
 type message struct {
 	Type, Stream, Code, Detail string
-	Warning                    string
+	Warning, Project           string
 	ID                         *int64
 	Revision                   int64
 	Restart, Full              bool
@@ -67,7 +67,7 @@ type stream struct {
 	subject   string // what is subscribed to, for error messages
 	cacheFile string
 	giveUp    time.Time // if set, the start ends by then even if endpoints are untried
-	skipsWait bool      // the start uses fallback at once
+	follows   string    // what has found no server already, so that the start uses fallback at once
 	query     func() url.Values
 	handle    func(*message) error    // must call settle; an error ends the connection
 	fallback  func(cause error) error // starts without a server, or returns why it cannot
@@ -96,7 +96,9 @@ type stream struct {
 	reported string
 	retried  bool
 
-	overLimit bool // the last connection was denied only because there are too many flags to send
+	answered    bool // a member is up, and has failed only this subscription
+	foundSealed bool // a member has said that its secrets are sealed
+	overLimit   bool // the last connection was denied only because there are too many flags to send
 }
 
 // start runs the stream in the background. The caller holds client.mu.
@@ -107,7 +109,10 @@ func (s *stream) start() error {
 	slots := map[int]bool{}
 	for other := range s.client.streams {
 		slots[other.slot] = true
-		s.skipsWait = s.skipsWait || (s.kind == "flags" && other.waiting.Load())
+		// An outage costs the start one timeout, however many services the application looks up.
+		if s.kind != "view" && other.waiting.Load() && (s.follows == "" || other.kind == "view") {
+			s.follows = strings.Replace(other.kind, "view", "configs", 1)
+		}
 		if s.cacheFile != "" && other.cacheFile == s.cacheFile {
 			return fmt.Errorf("cache file %s is in use; set another Spec.CacheFile", s.cacheFile)
 		}
@@ -234,9 +239,9 @@ func (s *stream) run() {
 	defer close(s.done)
 	defer s.settle(ErrClosed)
 	c := s.client
-	if s.skipsWait {
+	if s.follows != "" {
 		s.reported = "outage"
-		s.settle(s.fallback(fmt.Errorf("%w: the configs have found no server", ErrUnavailable)))
+		s.settle(s.fallback(fmt.Errorf("%w: the %s have found no server", ErrUnavailable, s.follows)))
 	}
 	deadline := time.Now().Add(c.options.Timeout)
 	for index := int(c.preferred.Load()); !s.stopped.Load(); index++ {
@@ -269,6 +274,8 @@ func (s *stream) failed(index int, err error, deadline time.Time) time.Duration 
 		return backoff(1) // the credentials may have changed or expired, which send finds out
 	}
 	s.failures++
+	s.foundSealed = s.foundSealed || failure.Code == "sealed"
+	s.answered = s.answered || (failure.Code != "" && failure.Status == 0)
 	s.causes[e.name] = err.Error()
 	wait := failure.RetryAfter + backoff(s.failures)
 	if delay, ok := err.(goodbye); ok {
@@ -311,12 +318,20 @@ func (s *stream) failedToStart(wait, retryAfter, left time.Duration) time.Durati
 	case left <= 0 || left < retryAfter:
 		s.reported = "outage"
 		err := s.fallback(s.outage())
-		s.waiting.Store(err == nil)
+		s.waiting.Store(err == nil && !s.answered)
 		s.settle(err)
 	case left < wait:
 		return left
 	}
 	return wait
+}
+
+// giveUpFor reserves the last fifth of the time that ctx has left for the cache file.
+func giveUpFor(ctx context.Context) time.Time {
+	if deadline, ok := ctx.Deadline(); ok {
+		return deadline.Add(-time.Until(deadline) / 5)
+	}
+	return time.Time{}
 }
 
 // untilGiveUp shortens limit so that the start ends in time.
@@ -423,6 +438,8 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			if !m.Restart {
 				return errTooOld
 			}
+			project := first(s.client.options.Project, m.Project)
+			s.client.project.Store(&project)
 			if m.PingMS > 0 {
 				silence = 2 * time.Duration(m.PingMS) * time.Millisecond
 			}

@@ -121,11 +121,12 @@ func TestServerThatIsTooOldIsReported(t *testing.T) {
 
 func TestCacheReplacesRefusedFirstView(t *testing.T) {
 	s := scripted(t, 30000, `{"n": "x"}`)
-	file := cacheFile{filepath.Join(t.TempDir(), "cache"), "default", "app/"}
+	file := cacheFile{path: filepath.Join(t.TempDir(), "cache"), environment: "default",
+		prefix: "app/"}
 	spec := Spec[counter]{Prefix: "app/", CacheFile: file.path}
 	equal(t, file.write([]item{{Key: "app/n", Secret: true}}, 1), nil)
 	_, err := Load(background, s.client, spec)
-	fails(t, err, "secrets are not cached, so it lacks app/n")
+	fails(t, err, "it lacks the secrets app/n; set CONFMAN_CACHE_KEY_FILE")
 	equal(t, file.write(itemsOf(`{"n": 5}`), 1), nil)
 	config, err := Load(background, s.client, spec)
 	equal(t, err, nil)

@@ -73,14 +73,24 @@ func isPrintable(text string) bool {
 	return strings.IndexFunc(text, func(r rune) bool { return r < ' ' || r > '~' }) < 0
 }
 
-// expiry returns the unverified claim exp of a JWT, or the zero time.
-func expiry(token string) time.Time {
-	var claims struct{ Exp float64 }
+type jwtClaims struct {
+	Exp      float64
+	Iss, Sub string
+}
+
+// claimsOf does not verify the token. It returns no claims unless that is a JWT.
+func claimsOf(token string) (claims jwtClaims) {
 	if parts := strings.Split(token, "."); len(parts) == 3 {
 		data, _ := base64.RawURLEncoding.DecodeString(strings.TrimRight(parts[1], "="))
-		if json.Unmarshal(data, &claims) == nil && claims.Exp > 0 && claims.Exp < 1e12 {
-			return time.UnixMilli(int64(claims.Exp * 1000))
-		}
+		_ = json.Unmarshal(data, &claims)
+	}
+	return claims
+}
+
+// expiry returns the claim exp of a JWT, or the zero time.
+func expiry(token string) time.Time {
+	if exp := claimsOf(token).Exp; exp > 0 && exp < 1e12 {
+		return time.UnixMilli(int64(exp * 1000))
 	}
 	return time.Time{}
 }

@@ -142,25 +142,25 @@ func TestReadMessage(t *testing.T) {
 }
 
 func TestCacheFile(t *testing.T) {
-	file := cacheFile{filepath.Join(t.TempDir(), "cache"), "prod", "app/"}
+	file := cacheFile{path: filepath.Join(t.TempDir(), "cache"), environment: "prod", prefix: "app/"}
 	stored := itemsOf(`{"n": 9007199254740993, "null": null, "password": "hunter2"}`)
 	stored[2].Secret = true
 	equal(t, file.write(stored, 7), nil)
 	data, _ := os.ReadFile(file.path)
 	equal(t, strings.Contains(string(data), "hunter2"), false)
-	items, secrets, revision, err := file.read()
-	equal(t, []any{items, secrets, revision, err},
+	content, secrets, err := file.read()
+	equal(t, []any{content.Configs, secrets, content.Revision, err},
 		[]any{stored[:2], []string{"app/password"}, int64(7), nil})
 	equal(t, os.WriteFile(file.path, append([]byte("\uFEFF"), data...), 0o600), nil)
-	_, _, _, err = cacheFile{file.path, "test", "app/"}.read()
+	_, _, err = cacheFile{path: file.path, environment: "test", prefix: "app/"}.read()
 	fails(t, err, `environment "prod"`)
 	equal(t, os.WriteFile(file.path, []byte("{"+string(data[len(checksumHead(nil)):])), 0o600), nil)
-	items, _, _, err = file.read() // the form of earlier releases
-	equal(t, []any{items, err}, []any{stored[:2], nil})
+	content, _, err = file.read() // the form of earlier releases
+	equal(t, []any{content.Configs, err}, []any{stored[:2], nil})
 	edited := strings.Replace(string(data), "9007199254740993", "9007199254740994", 1)
 	for _, damaged := range []string{"", "null", `{"format":2,"configs":[]}`, edited} {
 		equal(t, os.WriteFile(file.path, []byte(damaged), 0o600), nil)
-		_, _, _, err = file.read()
+		_, _, err = file.read()
 		fails(t, err, "damaged")
 	}
 }

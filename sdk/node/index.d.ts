@@ -31,6 +31,11 @@ export interface Options {
    * at least once. CONFMAN_TIMEOUT; 5 seconds.
    */
   timeoutMs?: number;
+  /**
+   * CONFMAN_PROJECT; that of a project's key. If it is set and there are no credentials, the client
+   * uses the login that `confman login` has saved.
+   */
+  project?: string;
   /** CONFMAN_ENVIRONMENT; that of a project's key, or "default". */
   environment?: string;
   /** CONFMAN_CLIENT; the name of the script. */
@@ -41,6 +46,8 @@ export interface Options {
   labels?: Readonly<Record<string, string>>;
   /** CONFMAN_CACHE_FILE: the default of `LoadOptions.cacheFile`. Flags add ".flags" to it. */
   cacheFile?: string;
+  /** CONFMAN_CACHE_KEY_FILE, with 32 bytes. Secrets and instances are then cached, encrypted. */
+  cacheKeyFile?: string;
   /** The namespace of services; "default", or that of a project's key. */
   namespace?: string;
   /**
@@ -60,8 +67,8 @@ export interface Tree {
 
 export interface LoadOptions {
   /**
-   * Keeps the last accepted configs, without secrets, for a start while no server is available.
-   * Each Config needs its own file.
+   * Keeps the last accepted configs for a start while no server is available. Secrets are kept
+   * only with `cacheKeyFile`. Each Config needs its own file.
    */
   cacheFile?: string;
 }
@@ -136,6 +143,8 @@ export interface Evaluation {
  * flags if the subscription is denied. `evaluate` then waits for the server. `enabled` and
  * `value` cannot wait: they return its last result for this context, or else the default, and ask
  * in the background. After a timeout, `evaluate` does the same until a server answers again.
+ *
+ * A project's flag may be named without the project. Results and events have the full name.
  */
 export interface Flags extends EventEmitter {
   readonly status: FlagStatus;
@@ -215,12 +224,46 @@ export interface Registration {
   close(): Promise<void>;
 }
 
+export interface LockOptions {
+  /** How long the lock outlasts a holder that has died; from 2 seconds to a day, by default 15 s. */
+  ttlMs?: number;
+  /** How long to wait for the lock; by default for ever. The error's code is then `lock_busy`. */
+  timeoutMs?: number;
+  /** What others see as the holder; by default HOSTNAME:PID. */
+  value?: string;
+  /** Ends the wait. It has no effect once the lock is held. */
+  signal?: AbortSignal;
+}
+
+/** It is renewed until it is released or lost. */
+export interface Lock {
+  readonly name: string;
+  /** The fencing token, which is higher for each new holder. */
+  readonly token: number;
+  /** For the header X-Confman-Fence of a write. */
+  readonly fence: string;
+  readonly held: boolean;
+  /** Aborts if the lock is lost or the client is closed, but not for `release`. */
+  readonly signal: AbortSignal;
+  /** Never rejects. If no server answers, the lock is free after its TTL. */
+  release(): Promise<void>;
+}
+
+export interface Leader {
+  readonly value: string;
+  readonly token: number;
+}
+
 /** Its configs, services and registrations keep the process alive until closed. Flags do not. */
 export interface Client extends EventEmitter {
   on(event: "error", listener: (error: ConfmanError) => unknown): this;
   once(event: "error", listener: (error: ConfmanError) => unknown): this;
-  /** Subscribes to configs, and resolves with a snapshot from a server or the cache file. */
-  load(prefix: string, validate?: undefined, options?: LoadOptions): Promise<Config<Tree>>;
+  /**
+   * Subscribes to configs, and resolves with a snapshot from a server or the cache file. Without a
+   * prefix, these are the project's configs, or all if there is no project.
+   */
+  load<T>(validate: (configs: Tree) => T | Promise<T>, options?: LoadOptions): Promise<Config<T>>;
+  load(prefix?: string, validate?: undefined, options?: LoadOptions): Promise<Config<Tree>>;
   /**
    * `validate` turns the configs into a snapshot, or throws to refuse them, as zod's `parse` does.
    * A refusal is reported to the server, which rolls a rollout back.
@@ -253,16 +296,28 @@ export interface Client extends EventEmitter {
     port: number,
     options?: RegisterOptions,
   ): Promise<Registration>;
-  /** The first call subscribes; later calls with the same options return the same Service. */
+  /**
+   * The first call subscribes; later calls with the same options return the same Service. If no
+   * server answers, it starts with the cached instances or with none, and keeps trying.
+   */
   service(name: string, options?: ServiceOptions): Promise<Service>;
+  /** Waits for a lock of the project and environment. Locks are not reentrant. */
+  lock(name: string, options?: LockOptions): Promise<Lock>;
+  /** Resolves with undefined if the lock is held, and rejects if no server answers. */
+  tryLock(name: string, options?: Omit<LockOptions, "timeoutMs">): Promise<Lock | undefined>;
+  /** Waits to become the leader, who holds the lock of this name. */
+  campaign(name: string, value: string, options?: Omit<LockOptions, "value">): Promise<Lock>;
+  leader(name: string): Promise<Leader | undefined>;
+  /** Calls the listener with the present leader, and after each change. */
+  observeLeader(name: string, listener: (leader: Leader | undefined) => unknown): { close(): void };
   /**
    * Sends one request to the cluster, with the client's credentials and failover. The body is
    * JSON text. Rejects if no member can answer. A write is sent to the next member only if no
    * connection could be made, so after an error it may or may not have been applied.
    */
   request(method: string, path: string, body?: string): Promise<Reply>;
-  /** Announces an orderly shutdown, ends all subscriptions, and deregisters all instances.
-   * Rejects if an instance cannot be deregistered. */
+  /** Announces an orderly shutdown, ends all subscriptions, releases all locks, and deregisters
+   * all instances. Rejects if an instance cannot be deregistered. */
   close(): Promise<void>;
 }
 
@@ -276,8 +331,8 @@ export class ConfmanError extends Error {
   constructor(code: string, message: string, options?: { cause?: unknown });
   /**
    * `options`, `denied`, `unavailable`, `refused`, `cache`, `listener`, `no_instances`, `closed`,
-   * `warning`, `restart_needed`, `conflict`, `outcome_unknown`, or a code of the server, listed in
-   * docs/reference/errors.md.
+   * `warning`, `restart_needed`, `conflict`, `outcome_unknown`, `lock_busy`, `lock_lost`, or a code
+   * of the server, listed in docs/reference/errors.md.
    */
   readonly code: string;
 }

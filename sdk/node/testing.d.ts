@@ -21,11 +21,16 @@ export interface TestDouble {
   setFlag(name: string, value: FlagValue | undefined): Promise<void>;
   /** The service also has the instances that the client registers. */
   setInstances(service: string, instances: readonly TestInstance[]): Promise<void>;
+  /** Takes a lock from its holder, and resolves when the lock's signal has aborted. */
+  loseLock(name: string): Promise<void>;
   /** Resolves when the client's own registrations have reached its listeners. */
   settled(): Promise<void>;
   /** The instances that the client has registered and not closed. */
   readonly registrations: TestRegistration[];
 }
 
-/** Returns a client over state in memory, for unit tests. It needs no server and no socket. */
-export function createTestDouble(): TestDouble;
+/**
+ * Returns a client over state in memory, for unit tests. It needs no server and no socket. With a
+ * project, the client and the setters take short names as well as full ones.
+ */
+export function createTestDouble(options?: { project?: string }): TestDouble;

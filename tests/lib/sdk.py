@@ -35,7 +35,7 @@ The drivers of the SDKs have more commands. JSON is the rest of the line.
     failing SERVICE ADDRESS             reported
 
 A command that fails prints `error`. With DRIVER_TOKEN_CALLBACK, a callback reads the token from
-that file.
+that file. With DRIVER_PREFIX=-, an SDK's driver names no prefix.
 """
 import base64
 import contextlib

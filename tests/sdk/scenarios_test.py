@@ -17,8 +17,9 @@ from lib.issuer import Issuer
 from lib.node import free_port
 from lib.sdk import BUILD, LANGUAGES, PASSWORD, Relay, SecureCluster, poll
 from lib.sdk_scenarios import DEFAULTS, DELETE, SCENARIOS, TOKEN_WORDS, Runner, scenario
+from sdk.scenarios.team import Team
 
-for subject in "flags", "providers", "writes", "balancing", "tokens", "large":
+for subject in "flags", "providers", "writes", "balancing", "tokens", "large", "outage", "projects":
     importlib.import_module("sdk.scenarios." + subject)
 
 
@@ -282,10 +283,15 @@ def deleted_environment(app):
 
 @scenario
 def readme_example(app):
-    app.write({"app/timeout": 5, **DEFAULTS})
-    example = app.start("example")
+    """The examples of the SDKs name no prefix, so they need a project."""
+    key, variables = "app/timeout", {}
+    if app.language != "c":
+        team = Team(app)
+        key, variables = ("prod", team.name + "/timeout"), team.variables
+    app.write({key: 5, **DEFAULTS})
+    example = app.start("example", **variables)
     example.await_line("timeout 5".__eq__, "timeout 5")
-    app.write({"app/timeout": 6})
+    app.write({key: 6})
     example.await_line("timeout 6".__eq__, "timeout 6")
 
 

@@ -7,6 +7,7 @@ package confmantest
 import (
 	"context"
 	"encoding/json"
+	"strings"
 	"sync"
 	"testing"
 
@@ -17,8 +18,9 @@ import (
 // Server is the state behind a Client. Its setters return after the application has bound and
 // validated the change, and its listeners have run, so do not call them from a listener.
 type Server struct {
-	t      testing.TB
-	client *confman.Client
+	t       testing.TB
+	client  *confman.Client
+	project string
 
 	mu            sync.Mutex
 	changed       *sync.Cond // signals any change of a subscription
@@ -28,17 +30,25 @@ type Server struct {
 	instances     map[string][]confman.Instance // by service
 	registrations map[string]registration       // by ID
 	subscriptions map[*subscription]bool
-	refusal       error // from the last acknowledgement that had one
+	locks         map[string][]place
+	tokens        int64
+	takenAway     string // the place whose holder has yet to notice LoseLock
+	refusal       error  // from the last acknowledgement that had one
 	errors        []error
 }
 
 // New returns a Client and its Server. The Client is closed when the test ends.
-func New(t testing.TB) (*confman.Client, *Server) {
-	s := &Server{t: t, revision: 1, configs: map[string]config{},
+func New(t testing.TB) (*confman.Client, *Server) { return NewInProject(t, "") }
+
+// NewInProject is like New. The Client, and the setters of one config or flag, take short names as
+// well as full ones.
+func NewInProject(t testing.TB, project string) (*confman.Client, *Server) {
+	s := &Server{t: t, project: project, revision: 1, configs: map[string]config{},
+		locks: map[string][]place{},
 		flags: map[string]json.RawMessage{}, instances: map[string][]confman.Instance{},
 		registrations: map[string]registration{}, subscriptions: map[*subscription]bool{}}
 	s.changed = sync.NewCond(&s.mu)
-	s.client = double.NewClient(transport{s}, func(err error) {
+	s.client = double.NewClient(transport{s}, project, func(err error) {
 		t.Log("confman:", err)
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -52,17 +62,25 @@ func New(t testing.TB) (*confman.Client, *Server) {
 	return s.client, s
 }
 
+func (s *Server) fullName(name, separator string) string {
+	if s.project == "" || strings.HasPrefix(name, s.project+separator) ||
+		strings.HasPrefix(name, "application/") {
+		return name
+	}
+	return s.project + separator + name
+}
+
 // SetConfig sets a config as confman.Put does. If the application refuses the change, the config
 // stays set, and the error is what a real server would be told.
 func (s *Server) SetConfig(key string, value any) error {
 	s.t.Helper()
-	return s.Change(confman.Put(key, value))
+	return s.Change(confman.Put(s.fullName(key, "/"), value))
 }
 
 // DeleteConfig deletes a config, and returns an error as SetConfig does.
 func (s *Server) DeleteConfig(key string) error {
 	s.t.Helper()
-	return s.Change(confman.Delete(key))
+	return s.Change(confman.Delete(s.fullName(key, "/")))
 }
 
 // Change changes several configs together, and returns an error as SetConfig does. The test fails
@@ -91,11 +109,13 @@ func (s *Server) SetFlag(name string, value any) {
 	if err != nil {
 		s.t.Fatalf("the value of flag %s has no JSON form: %v", name, err)
 	}
-	s.update(func() { s.flags[name] = data })
+	s.update(func() { s.flags[s.fullName(name, ".")] = data })
 }
 
 // DeleteFlag deletes a flag.
-func (s *Server) DeleteFlag(name string) { s.update(func() { delete(s.flags, name) }) }
+func (s *Server) DeleteFlag(name string) {
+	s.update(func() { delete(s.flags, s.fullName(name, ".")) })
+}
 
 // SetInstances replaces the instances of a service, except for those that the Client has
 // registered. The default ID is the address, and the default weight 1.

@@ -87,3 +87,49 @@ func TestServices(t *testing.T) {
 	equal(t, registration.Close(), nil)
 	equal(t, len(server.Registrations("web")), 0)
 }
+
+func TestShortNames(t *testing.T) {
+	client, server := confmantest.NewInProject(t, "shop")
+	equal(t, server.SetConfig("timeout", time.Second), nil)
+	server.SetFlag("fast", true)
+	config, err := confman.Load(ctx, client, confman.Spec[settings]{})
+	equal(t, err, nil)
+	equal(t, config.Get().Timeout, time.Second)
+	for _, name := range []string{"fast", "shop.fast"} {
+		result := client.Flags(ctx).Evaluate(ctx, name, nil)
+		equal(t, []any{result.Flag, result.Value}, []any{"shop.fast", true})
+	}
+}
+
+func TestLockPassesToTheNextInTheQueue(t *testing.T) {
+	client, server := confmantest.New(t)
+	first, err := client.Campaign(ctx, "job", "a")
+	equal(t, err, nil)
+	leaders, observed := make(chan string, 10), make(chan error)
+	go func() {
+		observed <- client.ObserveLeader(ctx, "job", func(l confman.Leader) { leaders <- l.Value })
+	}()
+	equal(t, <-leaders, "a")
+	_, err = client.TryLock(ctx, "job")
+	equal(t, errors.Is(err, confman.ErrLockBusy), true)
+	next := make(chan *confman.Lock)
+	go func() {
+		lock, _ := client.Campaign(ctx, "job", "b")
+		next <- lock
+	}()
+	server.LoseLock("job")
+	equal(t, []bool{first.Held(), errors.Is(first.Err(), confman.ErrLockLost)}, []bool{false, true})
+	second := <-next
+	equal(t, second.Held() && second.Token() > first.Token(), true)
+	leader, err := client.Leader(ctx, "job")
+	equal(t, []any{leader, err}, []any{confman.Leader{Value: "b", Token: second.Token()}, nil})
+	for <-leaders != "b" {
+	}
+	second.Release(ctx)
+	equal(t, []any{second.Held(), second.Err()}, []any{false, nil})
+	third, err := client.TryLock(ctx, "job")
+	equal(t, err, nil)
+	equal(t, client.Close(), nil)
+	<-third.Lost()
+	equal(t, <-observed, confman.ErrClosed)
+}

@@ -43,6 +43,8 @@ type input struct {
 	InstanceID     string `json:"instance_id"`
 	Changes        []change
 	Error, Restart string
+	Value          string // of a lock's holder
+	WaitMS         int64  `json:"wait_ms"`
 }
 
 type transport struct{ *Server }
@@ -63,7 +65,11 @@ func (s transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		return resp, nil
 	}
 	var answer any
-	resp.StatusCode, answer = s.answer(req.Method, req.URL.Path, in)
+	if target := strings.TrimPrefix(req.URL.Path, "/v1/locks/"); target != req.URL.Path {
+		answer = s.answerOfLock(req, target, in)
+	} else {
+		resp.StatusCode, answer = s.answer(req.Method, req.URL.Path, in)
+	}
 	for req.URL.Path == "/v1/txn" && s.isBusy() && !inListener() {
 		s.changed.Wait()
 	}

@@ -24,7 +24,7 @@ func main() {
 	}
 	defer client.Close()
 	show := func(s *Settings) error { fmt.Println("timeout", s.Timeout); return nil }
-	_, err = confman.Load(ctx, client, confman.Spec[Settings]{Prefix: "app/", OnChange: show})
+	_, err = confman.Load(ctx, client, confman.Spec[Settings]{OnChange: show})
 	if err != nil {
 		log.Fatal(err)
 	}

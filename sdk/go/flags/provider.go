@@ -2,6 +2,7 @@ package flags
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -34,12 +35,23 @@ func NewInProcessProvider(client *confman.Client) *InProcessProvider {
 		flags := client.Flags(context.Background())
 		flags.OnChange(func(names []string) {
 			p.emit(openfeature.ProviderConfigChange,
-				openfeature.ProviderEventDetails{FlagChanges: names})
+				openfeature.ProviderEventDetails{FlagChanges: withShortNames(client, names)})
 		})
 		flags.OnStatus(func(confman.FlagStatus) { p.announce() })
 		return flags
 	})
 	return p
+}
+
+// withShortNames adds the short names of the project's flags, by which a handler may know them.
+func withShortNames(client *confman.Client, names []string) []string {
+	all := slices.Clone(names)
+	for _, name := range names {
+		if short, ok := strings.CutPrefix(name, client.Project()+"."); ok && client.Project() != "" {
+			all = append(all, short)
+		}
+	}
+	return all
 }
 
 func (p *InProcessProvider) emit(kind openfeature.EventType,

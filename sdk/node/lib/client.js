@@ -5,6 +5,7 @@ const { resolveChoice } = require("./balancer");
 const { Config } = require("./config");
 const { ConfmanError, ConflictError, report, wrap } = require("./errors");
 const { Flags } = require("./flags");
+const { Locks } = require("./locks");
 const { invalid, refuseUnknown } = require("./options");
 const { Registration, Service } = require("./services");
 const { Store, checkOptions } = require("./store");
@@ -14,6 +15,7 @@ class Client extends EventEmitter {
   // The fields are private, so that logging a Client prints no credentials.
   #cluster;
   #store;
+  #locks;
   /** @type {{flags: Flags, started: Promise<Flags>} | undefined} */
   #flags;
   /** @type {Set<Stream>} */
@@ -32,6 +34,7 @@ class Client extends EventEmitter {
     super();
     this.#cluster = cluster;
     this.#store = new Store(cluster, (error) => report(error, this));
+    this.#locks = new Locks(cluster, this);
   }
 
   #checkOpen() {
@@ -47,31 +50,27 @@ class Client extends EventEmitter {
     return new Stream(this.#cluster, this.#streams, subscriber);
   }
 
-  /**
-   * @template T
-   * @param {string} prefix
-   * @param {(configs: import("../index").Tree) => T | Promise<T>} [validate]
-   * @param {import("../index").LoadOptions} [options]
-   */
-  async load(prefix, validate = (tree) => /** @type {T} */ (tree), options = {}) {
+  /** The prefix may be left out.
+   * @param {any[]} args */
+  async load(...args) {
     this.#checkOpen();
+    const hasPrefix = typeof args[0] !== "function";
+    const [prefix = "", validate = (/** @type {unknown} */ tree) => tree, options = {}] =
+      hasPrefix ? args : ["", ...args];
     refuseUnknown(options, ["cacheFile"]);
     if (typeof prefix !== "string" || typeof validate !== "function") {
-      throw invalid("load takes a prefix and a function, such as schema.parse");
+      throw invalid("load takes an optional prefix and a function, such as schema.parse");
     }
-    if (prefix && !prefix.endsWith("/")) prefix += "/";
     const cluster = this.#cluster;
-    const cache = {
-      path: options.cacheFile ?? cluster.settings.cacheFile,
-      prefix,
-      get environment() {
-        return cluster.environmentLabel();
-      },
-    };
+    const cacheFile = options.cacheFile ?? cluster.settings.cacheFile;
+    if (cluster.settings.cacheKey && cacheFile === undefined) {
+      throw invalid("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE");
+    }
+    const source = { cluster, cacheFile, prefix: prefix.replace(/([^/])$/, "$1/") };
     /** @type {ConstructorParameters<typeof Config>[3]} */
     const subscribe = (s) =>
       this.#subscribe({ ...s, query: () => ({ ...s.query(), ...cluster.environmentQuery() }) });
-    return Config.start(new Config(this, cache, validate, subscribe, this.#allItems));
+    return Config.start(new Config(this, source, validate, subscribe, this.#allItems));
   }
 
   /** @param {string} key */
@@ -151,9 +150,8 @@ class Client extends EventEmitter {
     const key = JSON.stringify([name, choice]);
     let started = this.#services.get(key);
     if (!started) {
-      const ns = this.#cluster.settings.namespace;
       const service =
-        new Service(this, name, ns, choice, (s) => this.#subscribe(s), this.#allItems);
+        new Service(this, name, this.#cluster, choice, (s) => this.#subscribe(s), this.#allItems);
       started = Service.start(service).catch((error) => {
         this.#services.delete(key);
         throw wrap(`cannot look up service ${name}`, error);
@@ -161,6 +159,40 @@ class Client extends EventEmitter {
       this.#services.set(key, started);
     }
     return started;
+  }
+
+  /** @param {string} name @param {import("../index").LockOptions} [options] */
+  async lock(name, options = {}) {
+    this.#checkOpen();
+    const { lock, holder } = await this.#locks.acquire(name, options);
+    if (lock) return lock;
+    throw new ConfmanError("lock_busy", `lock ${name} is held by ${holder?.value || "another"}`);
+  }
+
+  /** @param {string} name @param {Omit<import("../index").LockOptions, "timeoutMs">} [options] */
+  async tryLock(name, options = {}) {
+    this.#checkOpen();
+    refuseUnknown(options, ["ttlMs", "value", "signal"]);
+    return (await this.#locks.acquire(name, { ...options, timeoutMs: 0 })).lock;
+  }
+
+  /** @param {string} name @param {string} value
+   * @param {Omit<import("../index").LockOptions, "value">} [options] */
+  campaign(name, value, options = {}) {
+    return this.lock(name, { ...options, value });
+  }
+
+  /** @param {string} name */
+  async leader(name) {
+    this.#checkOpen();
+    return this.#locks.leader(name);
+  }
+
+  /** @param {string} name
+   * @param {(leader: import("../index").Leader | undefined) => unknown} listener */
+  observeLeader(name, listener) {
+    this.#checkOpen();
+    return this.#locks.observe(name, listener);
   }
 
   /** @param {string} method @param {string} path @param {string} [body] */
@@ -181,9 +213,10 @@ class Client extends EventEmitter {
 
   async #close() {
     const flags = this.#flags && Flags.close(this.#flags.flags);
+    const locks = this.#locks.close();
     await Promise.all([...this.#streams].map((stream) => stream.close()));
     const results = await Promise.allSettled([...this.#registrations].map((r) => r.close()));
-    await flags;
+    await Promise.all([flags, locks]);
     this.#cluster.close();
     for (const result of results) if (result.status === "rejected") throw result.reason;
   }

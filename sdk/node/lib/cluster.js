@@ -5,7 +5,7 @@ const https = require("node:https");
 const { Readable } = require("node:stream");
 const { text } = require("node:stream/consumers");
 const { ServerError, codeOf, retryAfterOf, statusOf } = require("./errors");
-const { Tokens } = require("./tokens");
+const { Tokens, claimsOf } = require("./tokens");
 
 /**
  * @typedef {ReturnType<typeof import("./options").resolveOptions>} Settings
@@ -22,6 +22,8 @@ const REFUSALS_BEFORE_PAUSE = 3;
 const PASSWORD_PAUSE_MS = 10000;
 /** After these errors of the server, a write has certainly not been applied. */
 const NOT_APPLIED = ["no_leader", "leader_changed"];
+const NOT_LOGGED_IN = "you are not logged in, or your login has ended; run `confman login`, or " +
+  "set CONFMAN_TOKEN to a key of the project";
 
 /** Returns a random delay below a limit that doubles from 100 ms to 5 s.
  * @param {number} failures */
@@ -107,6 +109,22 @@ class Cluster {
     }));
     /** The index of the endpoint to try first. */
     this.preferred = Math.floor(Math.random() * this.endpoints.length);
+    /** @type {string | undefined} Undefined until it is known, and "" if there is none. */
+    this.project = settings.project || undefined;
+  }
+
+  /** Returns a cache file, with all that tells this application's from another's.
+   * @param {string | undefined} path @returns {import("./cache").CacheFile} */
+  cacheFile(path = "") {
+    const { iss, sub } = claimsOf(this.authorization);
+    const subject = sub ? `${iss ?? ""} ${sub}` : undefined;
+    const { project, settings: { cacheKey: key } } = this;
+    return { path, environment: this.environmentLabel(), project, subject, key };
+  }
+
+  /** The environment, for messages. */
+  environmentName() {
+    return this.environmentLabel().replace(/^key:.*?--/, "");
   }
 
   /** It names a project's key, so that no application starts with the cache file of another. */
@@ -151,8 +169,11 @@ class Cluster {
     if (identity) headers["x-confman-acks"] = "applied";
     request.authorization = this.authorization;
     if (this.authorization) headers.authorization = this.authorization;
-    const { environment } = this.settings;
-    if (environment && path.startsWith("/ofrep/")) headers["x-confman-environment"] = environment;
+    const { environment, project } = this.settings;
+    if (project) headers["x-confman-project"] = project;
+    if (environment && (project || path.startsWith("/ofrep/"))) {
+      headers["x-confman-environment"] = environment;
+    }
     return new Promise((resolve, reject) => {
       signal.throwIfAborted();
       const options = { ...endpoint.address, agent: endpoint.agent, method, path, headers };
@@ -228,12 +249,21 @@ class Cluster {
     return this.sendOnce(endpoint, request, signal);
   }
 
+  /** Makes an authenticated request to one member.
+   * @param {Endpoint} endpoint @param {Request} request @param {AbortSignal} signal */
+  async send(endpoint, request, signal) {
+    const response = await this.sendWithCredentials(endpoint, request, signal);
+    if (response.statusCode !== 401 || !this.settings.needsLogin) return response;
+    const body = JSON.stringify({ code: "auth_failed", detail: NOT_LOGGED_IN });
+    return replay({ ...await readReply(response), body });
+  }
+
   /**
-   * Makes an authenticated request to one member. If a password is refused, it tries once more,
-   * because the password file or the server's users may just have changed.
+   * If a password is refused, it tries once more, because the password file or the server's users
+   * may just have changed.
    * @param {Endpoint} endpoint @param {Request} request @param {AbortSignal} signal
    */
-  async send(endpoint, request, signal) {
+  async sendWithCredentials(endpoint, request, signal) {
     if (this.tokens) return this.sendWithToken(this.tokens, endpoint, request, signal);
     if (!this.settings.user) return this.sendOnce(endpoint, request, signal);
     const response = await this.sendThrottled(endpoint, request, signal);
@@ -243,15 +273,21 @@ class Cluster {
   }
 
   /** Sends a request to one member and reads the reply, within a time limit.
-   * @param {Endpoint} endpoint @param {Request} request @param {number} limitMs */
-  async exchange(endpoint, request, limitMs) {
+   * @param {Endpoint} endpoint @param {Request} request @param {number} limitMs
+   * @param {AbortSignal} [signal] */
+  async exchange(endpoint, request, limitMs, signal) {
+    signal?.throwIfAborted();
     const controller = new AbortController();
     const expire = () => controller.abort(new Error(`no response for ${Math.round(limitMs)} ms`));
     const timer = setTimeout(expire, limitMs);
+    if (request.background) timer.unref();
+    const abort = () => controller.abort(signal?.reason);
+    signal?.addEventListener("abort", abort);
     try {
       return await readReply(await this.send(endpoint, request, controller.signal));
     } finally {
       clearTimeout(timer);
+      signal?.removeEventListener("abort", abort);
     }
   }
 

@@ -2,7 +2,7 @@
 "use strict";
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
-const { readCache, writeCache } = require("./cache");
+const { dropWithdrawnSecrets, prefixOf, readCache, readSecrets, writeCache } = require("./cache");
 const { ConfmanError, RestartNeeded, messageOf, report } = require("./errors");
 const { nest, redact } = require("./values");
 
@@ -41,29 +41,33 @@ class Config extends EventEmitter {
   /** @type {{error?: string, restart?: string} | undefined} Why the last view was refused. */
   #verdict;
   #strictReads;
-  #cache;
+  #source;
   #validate;
   #client;
   #stream;
   #allItems;
 
   /**
-   * @param {EventEmitter} client @param {import("./cache").CacheFile} cache
+   * @param {EventEmitter} client
+   * @param {{cluster: import("./cluster").Cluster, prefix: string, cacheFile?: string}} source
+   *   An empty prefix stands for that of the project.
    * @param {(configs: import("../index").Tree) => T | Promise<T>} validate
    * @param {(subscriber: import("./stream").Subscriber) => Stream} subscribe
    * @param {() => Item[]} allItems returns the configs of all of the client's subscriptions
    */
-  constructor(client, cache, validate, subscribe, allItems) {
+  constructor(client, source, validate, subscribe, allItems) {
     super();
-    const { prefix } = cache;
+    const { cluster, cacheFile } = source;
+    // For a key, the server fills in the project.
+    const prefix = source.prefix || prefixOf(cluster.settings.project);
     this.#client = client;
-    this.#cache = cache;
+    this.#source = source;
     this.#validate = validate;
     this.#allItems = allItems;
     this.#stream = subscribe({
       kind: "view",
-      subject: () => `prefix "${prefix}" in environment ${cache.environment}`,
-      cacheFile: cache.path,
+      subject: () => `${this.#subject} in environment ${cluster.environmentName()}`,
+      cacheFile,
       items: () => this.#seen,
       query: () => ({ prefix, resolve: "true", runs: String(this.#revision) }),
       handle: (view) => this.#onView(view),
@@ -79,6 +83,20 @@ class Config extends EventEmitter {
     return config;
   }
 
+  get #prefix() {
+    return this.#source.prefix || prefixOf(this.#source.cluster.project);
+  }
+
+  get #subject() {
+    return this.#prefix ? `prefix "${this.#prefix}"` : "the configs";
+  }
+
+  get #cache() {
+    const { cluster, cacheFile, prefix } = this.#source;
+    const isKnown = prefix || cluster.project !== undefined;
+    return { ...cluster.cacheFile(cacheFile), prefix: isKnown ? this.#prefix : undefined };
+  }
+
   get current() {
     if (this.#strictReads) this.#checkFresh();
     return this.#current;
@@ -87,7 +105,7 @@ class Config extends EventEmitter {
   #checkFresh() {
     const { lostAt, cluster: { settings: { timeoutMs } } } = this.#stream;
     if (lostAt === Infinity || performance.now() - lostAt <= timeoutMs) return;
-    throw new ConfmanError("unavailable", `the configs of prefix "${this.#cache.prefix}" may be ` +
+    throw new ConfmanError("unavailable", `the configs of prefix "${this.#prefix}" may be ` +
       `stale: no server has been available for more than ${timeoutMs} ms`);
   }
 
@@ -130,8 +148,9 @@ class Config extends EventEmitter {
         refusal = new ConfmanError("refused", message, { cause: Object(cause).cause });
       }
     }
-    if (!refusal && this.#cache.path) {
-      await writeCache(this.#cache, items, revision).catch((failure) => this.#report(failure));
+    if (this.#source.cacheFile) {
+      const update = refusal ? dropWithdrawnSecrets : writeCache;
+      await update(this.#cache, items, revision).catch((failure) => this.#report(failure));
     }
     this.#verdict = refusal && { error, restart };
     try {
@@ -153,7 +172,7 @@ class Config extends EventEmitter {
   /** Makes items the running state, or changes nothing and throws the reason.
    * @param {Item[]} items @param {number} revision */
   async #apply(items, revision) {
-    const { prefix } = this.#cache;
+    const prefix = this.#prefix;
     this.#seen = [...items, ...(this.#running ?? [])];
     const tree = nest(items, prefix);
     if (!this.#running || !isDeepStrictEqual(tree, nest(this.#running, prefix))) {
@@ -203,13 +222,26 @@ class Config extends EventEmitter {
     }
   }
 
+  /** Sealing a server also locks the secrets that its clients have cached. */
+  async #readSecrets() {
+    const stored = await readSecrets(this.#cache);
+    if (stored && this.#stream.foundSealed) throw new Error("the server is sealed");
+    return stored;
+  }
+
   /** @param {ConfmanError} cause */
   async #startFromCache(cause) {
-    if (!this.#cache.path || this.#strictReads) throw cause;
-    let file = `cache file ${this.#cache.path}`;
+    const cache = this.#cache;
+    if (!cache.path || this.#strictReads) throw cause;
+    let file = `cache file ${cache.path}`;
+    const complete = await this.#readSecrets().catch((error) => {
+      file += ` (${cache.path}.secrets is not used: ${messageOf(error)})`;
+    });
     try {
-      const { items, secrets, revision } = await readCache(this.#cache);
-      if (secrets.length) file += ` (secrets are not cached, so it lacks ${secrets.join(", ")})`;
+      const { items, secrets, revision, project } = complete || await readCache(cache);
+      const advice = cache.key ? "" : "; set CONFMAN_CACHE_KEY_FILE to cache them";
+      if (secrets.length) file += ` (it lacks the secrets ${secrets.join(", ")}${advice})`;
+      this.#source.cluster.project ??= project;
       // Without its secrets, the application does not run that revision.
       await this.#apply(items, secrets.length ? 0 : revision);
     } catch (error) {

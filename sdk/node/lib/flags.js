@@ -77,7 +77,7 @@ class Flags extends EventEmitter {
     });
     this.#stream = subscribe({
       kind: "flags",
-      subject: () => `the flags of environment ${cluster.environmentLabel()}`,
+      subject: () => `the flags of environment ${cluster.environmentName()}`,
       cacheFile: this.#cache.path,
       query: () => ({ topic: "flags", ...cluster.environmentQuery() }),
       handle: (update) => this.#onUpdate(update),
@@ -161,6 +161,7 @@ class Flags extends EventEmitter {
    * @param {string} name @param {object} context @returns {Evaluation | Question} */
   #evaluateLocally(name, context) {
     this.#used = true;
+    name = this.#fullName(name);
     if (typeof context !== "object" || !isPlain(context)) {
       return failure(name, "INVALID_CONTEXT", "the context must be a plain object");
     }
@@ -177,6 +178,23 @@ class Flags extends EventEmitter {
     } catch (error) {
       return failure(name, "INVALID_CONTEXT", `the context is not JSON: ${messageOf(error)}`);
     }
+  }
+
+  /** A flag that has exactly this name comes before the project's.
+   * @param {string} name */
+  #fullName(name) {
+    const [{ project }, set] = [this.#cluster, this.#set];
+    if (!project || set?.flags.has(name) || typeof name !== "string") return name;
+    const isFull = set ? name.startsWith(`${project}.`) : name.includes(".");
+    return isFull ? name : `${project}.${name}`;
+  }
+
+  /** Adds the short names of the project's flags.
+   * @param {Flags} flags @param {readonly string[]} names */
+  static withShortNames(flags, names) {
+    const prefix = `${flags.#cluster.project}.`;
+    const own = flags.#cluster.project ? names.filter((name) => name.startsWith(prefix)) : [];
+    return [...new Set([...names, ...own.map((name) => name.slice(prefix.length))])];
   }
 
   /** @param {string} name */
@@ -317,15 +335,15 @@ class Flags extends EventEmitter {
 
   get #cache() {
     const { cacheFile } = this.#cluster.settings;
-    const path = cacheFile && `${cacheFile}.flags`;
-    return { path, environment: this.#cluster.environmentLabel() };
+    return this.#cluster.cacheFile(cacheFile && `${cacheFile}.flags`);
   }
 
   /** Loads the cache file, once. Its kept results are of use even if a server answers. */
   async #restore() {
     if (this.#restored || !this.#cache.path) return;
     this.#restored = true;
-    const { set, kept } = await readFlagsCache(this.#cache);
+    const { set, kept, project } = await readFlagsCache(this.#cache);
+    this.#cluster.project ??= project;
     if (set) this.#apply({ ...set, full: true });
     else this.#remoteOnly = true;
     this.#remote.restore(kept);

@@ -2,6 +2,7 @@
 "use strict";
 const { createRequire } = require("node:module");
 const { resolve } = require("node:path");
+const { Flags } = require("./flags");
 const { invalid } = require("./options");
 
 /**
@@ -33,9 +34,11 @@ const createProvider = (client) => {
   /** The state that OpenFeature knows. */
   let announced = "ready";
   let isOpen = false;
-  /** @param {readonly string[]} names */
-  const onChange = (names) =>
-    events.emit(ProviderEvents.ConfigurationChanged, { flagsChanged: [...names] });
+  /** @this {unknown} @param {readonly string[]} names */
+  function onChange(names) {
+    const flagsChanged = this instanceof Flags ? Flags.withShortNames(this, names) : [...names];
+    events.emit(ProviderEvents.ConfigurationChanged, { flagsChanged });
+  }
   /** @param {import("../index").FlagStatus} status */
   const onStatus = ({ state, cause }) => {
     if (state === announced) return;

@@ -5,14 +5,16 @@ const { readFileSync } = require("node:fs");
 const { hostname } = require("node:os");
 const { parse } = require("node:path");
 const { createSecureContext } = require("node:tls");
+const { readKey } = require("./cipher");
 const { ConfmanError, messageOf } = require("./errors");
+const { withLogin } = require("./login");
 const { checkToken } = require("./tokens");
 
 /** @typedef {import("../index").Options} Options */
 
 const KNOWN = ["endpoints", "token", "user", "password", "passwordFile", "cacert", "cert", "key",
   "insecureSkipTlsVerify", "timeoutMs", "environment", "name", "instance", "labels", "cacheFile",
-  "namespace", "tokenFile", "strictReads"];
+  "namespace", "tokenFile", "strictReads", "project", "cacheKeyFile"];
 
 /** @param {string} message */
 const invalid = (message) => new ConfmanError("options", message);
@@ -177,13 +179,32 @@ function labels(options, env) {
   }).join("");
 }
 
+/** Returns the servers and the credentials. Those of a login apply only if there are no others.
+ * @param {Options} given @param {NodeJS.ProcessEnv} env @param {string} project */
+function connection(given, env, project) {
+  const named = given.endpoints ??
+    (env.CONFMAN_ENDPOINT || undefined)?.split(",").filter((name) => name.trim());
+  if (named && (!Array.isArray(named) || !named.length)) {
+    throw invalid("endpoints must be a non-empty array");
+  }
+  const needsLogin = Boolean(project) && ![given.token, given.tokenFile, given.user, given.cert,
+    env.CONFMAN_TOKEN, env.CONFMAN_TOKEN_FILE, env.CONFMAN_USER, env.CONFMAN_CERT].some(Boolean);
+  const login = needsLogin ? withLogin(given, env, named?.[0]) : undefined;
+  const [options, variables] = login ? [login, {}] : [given, env];
+  const tls = tlsOptions(options, variables);
+  const names = login?.endpoints ?? named ?? ["127.0.0.1:2379"];
+  const endpoints = names.map((name) => parseEndpoint(name.trim(), Boolean(tls)));
+  return { ...credentials(options, variables), needsLogin, tls, endpoints };
+}
+
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */
 function resolveOptions(options, env) {
   refuseUnknown(options, KNOWN);
-  const tls = tlsOptions(options, env);
-  const names = options.endpoints ??
-    (env.CONFMAN_ENDPOINT || "127.0.0.1:2379").split(",").filter((name) => name.trim());
-  if (!Array.isArray(names) || !names.length) throw invalid("endpoints must be a non-empty array");
+  const project = options.project ?? env.CONFMAN_PROJECT ?? "";
+  if (typeof project !== "string" || !/^[a-z\d-]{0,32}$/.test(project)) {
+    throw invalid("the project (CONFMAN_PROJECT) has up to 32 lower-case letters, digits and -");
+  }
+  const cacheKeyFile = options.cacheKeyFile ?? env.CONFMAN_CACHE_KEY_FILE;
   const timeoutMs = options.timeoutMs ?? parseTimeout(env.CONFMAN_TIMEOUT || "5s");
   if (typeof timeoutMs !== "number" || !(timeoutMs > 0 && timeoutMs < 2 ** 31)) {
     throw invalid("the timeout (CONFMAN_TIMEOUT) must be a positive duration, such as 5s");
@@ -191,10 +212,9 @@ function resolveOptions(options, env) {
   const strictReads = options.strictReads ?? parseBoolean("CONFMAN_STRICT_READS", env);
   if (typeof strictReads !== "boolean") throw invalid("strictReads must be true or false");
   return {
-    ...credentials(options, env),
-    tls,
+    ...connection(options, env, project),
+    project,
     timeoutMs,
-    endpoints: names.map((name) => parseEndpoint(name.trim(), Boolean(tls))),
     labels: labels(options, env),
     strictReads,
     // It is empty if the server chooses it.
@@ -202,7 +222,8 @@ function resolveOptions(options, env) {
     name: options.name || env.CONFMAN_CLIENT || parse(process.argv[1] || "node").name,
     instance: options.instance || env.CONFMAN_INSTANCE ||
       `${hostname().slice(0, 64)}/${process.pid}/${randomBytes(4).toString("hex")}`,
-    cacheFile: options.cacheFile ?? env.CONFMAN_CACHE_FILE ?? "",
+    cacheFile: options.cacheFile ?? (env.CONFMAN_CACHE_FILE || undefined),
+    cacheKey: cacheKeyFile ? readKey(cacheKeyFile, env) : undefined,
     namespace: options.namespace || "",
   };
 }

@@ -3,8 +3,9 @@
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
 const { Balancer } = require("./balancer");
+const { readInstances, servicePath, writeInstances } = require("./cache");
 const { backoff, decode, sleep } = require("./cluster");
-const { ConfmanError, report, retryAfterOf, statusOf, wrap } = require("./errors");
+const { ConfmanError, messageOf, report, retryAfterOf, statusOf, wrap } = require("./errors");
 const { notify } = require("./values");
 
 /** @typedef {import("../index").Instance} Instance */
@@ -120,18 +121,25 @@ class Service extends EventEmitter {
   #known = new Map();
   #balancer;
   #name;
+  #cluster;
+  #cachePath;
+  #hasAnswer = false;
   #client;
   #allItems;
   #stream;
 
   /**
-   * @param {EventEmitter} client @param {string} name @param {string} ns
+   * @param {EventEmitter} client @param {string} name
+   * @param {import("./cluster").Cluster} cluster
    * @param {Balancer["choice"]} choice
    * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
    * @param {() => import("./values").Item[]} allItems returns the configs of the client
    */
-  constructor(client, name, ns, choice, subscribe, allItems) {
+  constructor(client, name, cluster, choice, subscribe, allItems) {
     super();
+    const ns = cluster.settings.namespace;
+    this.#cluster = cluster;
+    this.#cachePath = servicePath(cluster.settings, name);
     this.#balancer = new Balancer(choice);
     this.#allItems = allItems;
     this.#name = name;
@@ -141,7 +149,7 @@ class Service extends EventEmitter {
       subject: () => (ns ? `service ${name} in namespace ${ns}` : `service ${name}`),
       query: () => ({ topic: "services", service: name, ns }),
       handle: (message) => this.#onServices(message),
-      fallback: (cause) => Promise.reject(cause),
+      fallback: (cause) => this.#startFromCache(cause),
       report: (error) => report(error, this, client),
     });
   }
@@ -158,7 +166,9 @@ class Service extends EventEmitter {
 
   pick() {
     if (!this.instances.length) {
-      throw new ConfmanError("no_instances", `service ${this.#name} has no healthy instances`);
+      const message = `service ${this.#name} has no healthy instances`;
+      throw new ConfmanError("no_instances",
+        this.#hasAnswer ? message : `${message}: no server has answered yet`);
     }
     return this.#balancer.pick();
   }
@@ -171,6 +181,24 @@ class Service extends EventEmitter {
     this.#balancer.avoid(instance.id);
   }
 
+  /** It never fails, so that the application starts, and the subscription keeps trying.
+   * @param {ConfmanError} cause */
+  async #startFromCache(cause) {
+    const path = this.#cachePath;
+    let outcome = "has no instances yet";
+    try {
+      const instances = path && await readInstances(this.#cluster.cacheFile(path), this.#name);
+      if (instances) {
+        this.#balancer.update(Object.freeze(instances));
+        outcome = `started from cache file ${path}`;
+      }
+    } catch (error) {
+      outcome += `; ${path} is not used: ${messageOf(error)}`;
+    }
+    const message = `${cause.message}; service ${this.#name} ${outcome}`;
+    report(new ConfmanError(cause.code, message), this, this.#client);
+  }
+
   /** @param {{full: boolean, up: Instance[], changed: Instance[], down: string[]}} message */
   async #onServices({ full, up, changed, down }) {
     if (full) this.#known.clear();
@@ -181,8 +209,14 @@ class Service extends EventEmitter {
       this.#known.set(id, { ...instance, address });
     }
     const list = [...this.#known.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
-    if (!isDeepStrictEqual(list, this.instances)) {
-      this.#balancer.update(Object.freeze(list));
+    const isNew = !isDeepStrictEqual(list, this.instances);
+    this.#hasAnswer = true;
+    if (isNew) this.#balancer.update(Object.freeze(list));
+    if (this.#cachePath && (isNew || full)) {
+      await writeInstances(this.#cluster.cacheFile(this.#cachePath), this.#name, list)
+        .catch((error) => report(error, this, this.#client));
+    }
+    if (isNew) {
       notify(this, "change", [list], `service ${this.#name}`, this.#allItems,
         (error) => report(error, this, this.#client));
     }

@@ -82,6 +82,8 @@ class Stream {
     this.isFirstMessage = true;
     /** Whether the last connection was denied only because there are too many flags to send. */
     this.isOverLimit = false;
+    /** Whether a member has said that its secrets are sealed. */
+    this.foundSealed = false;
     /** @type {string | undefined} What the open connection was authorized with. */
     this.authorization = undefined;
     /** Whether the connection is being replaced for a renewed token, until its first message. */
@@ -108,6 +110,11 @@ class Stream {
   /** Whether every endpoint has failed since a member last answered. */
   get isUnavailable() {
     return this.outage.reported === "unavailable" && this.lostAt !== Infinity;
+  }
+
+  /** Like isUnavailable, but false if a member has answered, and failed only this subscription. */
+  get isUnreachable() {
+    return this.isUnavailable && !this.outage.answered;
   }
 
   /** Records the outcome of the start. Later calls do nothing.
@@ -156,11 +163,13 @@ class Stream {
   async run() {
     const { endpoints, preferred, settings } = this.cluster;
     const deadline = performance.now() + settings.timeoutMs;
-    if (this.subscriber.kind === "flags" &&
-      [...this.streams].some((other) => other.slot && other.isUnavailable)) {
+    // An outage costs the start one timeout, however many services the application looks up.
+    const other = !this.slot && [...this.streams].find((stream) => stream.isUnreachable);
+    if (other) {
       this.outage.reported = "unavailable";
       this.lostAt = performance.now();
-      const cause = new ConfmanError("unavailable", "the configs have found no server");
+      const who = other.slot ? "the configs have" : "another subscription has";
+      const cause = new ConfmanError("unavailable", `${who} found no server`);
       this.settle(await this.subscriber.fallback(cause));
     }
     for (let index = preferred; !this.closing || this.isMoving;) {
@@ -182,6 +191,8 @@ class Stream {
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
     const invalid = statusOf(error) === 400 || codeOf(error) === "unknown_environment";
+    this.foundSealed ||= codeOf(error) === "sealed";
+    outage.answered ||= inStream;
     // A member without a leader may be the only one that answers.
     if (codeOf(error) !== "no_leader" && !(refused && denied)) cluster.avoid(endpoint);
     if (denied && inStream && (cluster.settings.user || cluster.tokens || refused) &&
@@ -295,6 +306,7 @@ class Stream {
     const { subscriber } = this;
     if (message.type === "welcome") {
       if (!message.restart) throw new Error(TOO_OLD);
+      this.cluster.project = this.cluster.settings.project || (message.project ?? "");
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };
       this.move(); // the token may have changed since the request was sent
@@ -324,7 +336,7 @@ class Stream {
 
 /** The state of the failures since the last message that was handled. */
 function newOutage() {
-  return { failures: 0, causes: new Map(), reported: "", retried: false };
+  return { failures: 0, causes: new Map(), reported: "", retried: false, answered: false };
 }
 
 module.exports = { Stream, EventParser };

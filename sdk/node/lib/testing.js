@@ -6,6 +6,7 @@ const { Client } = require("./client");
 const { Cluster, replay } = require("./cluster");
 const { invalid, refuseUnknown, resolveOptions } = require("./options");
 const { encodeValue } = require("./store");
+const { MemoryLocks } = require("./testing_locks");
 const { parseJson, stringifyJson } = require("./values");
 
 /** Has the cluster whose message the running code handles. */
@@ -74,8 +75,10 @@ class Feed {
 }
 
 class MemoryCluster extends Cluster {
-  constructor() {
-    super(resolveOptions({ endpoints: ["memory"] }, {}));
+  /** @param {string | undefined} project */
+  constructor(project) {
+    super(resolveOptions({ endpoints: ["memory"], project }, {}));
+    this.locks = new MemoryLocks();
     this.holdsProcess = false;
     this.revision = 1;
     /** @type {Map<string, import("./values").Item & {version: number}>} */
@@ -98,7 +101,7 @@ class MemoryCluster extends Cluster {
   /** @type {Cluster["sendOnce"]} */
   async sendOnce(_, { method, path, body }, signal) {
     const { pathname, searchParams } = new URL(path, "http://memory");
-    const [, route, rest] = /^(\/v1\/(?:config|subscribe)\/|.*)(.*)/.exec(pathname) ?? [];
+    const [, route, rest] = /^(\/v1\/(?:config|subscribe|locks)\/|.*)(.*)/.exec(pathname) ?? [];
     const input = body ? parseJson(body) : {};
     switch (`${method} ${route}`) {
       case "GET /v1/subscribe":
@@ -112,6 +115,11 @@ class MemoryCluster extends Cluster {
         // A listener's write would wait for that listener.
         if (delivering.getStore() !== this) await this.settled();
         return response;
+      }
+      case "GET /v1/locks/":
+      case "POST /v1/locks/": {
+        const fields = { ...Object.fromEntries(searchParams), ...input };
+        return answer(200, await this.locks.answer(rest, fields, signal));
       }
       case "POST /v1/register": {
         const id = `${input.service}/${input.id ?? `${input.host}:${input.port}`}`;
@@ -196,8 +204,13 @@ class MemoryCluster extends Cluster {
 }
 
 /** @type {typeof import("../testing").createTestDouble} */
-const createTestDouble = () => {
-  const cluster = new MemoryCluster();
+const createTestDouble = (options = {}) => {
+  refuseUnknown(options, ["project"]);
+  const { project } = options;
+  const cluster = new MemoryCluster(project);
+  /** @param {string} name @param {string} separator */
+  const fullName = (name, separator) =>
+    (!project || name.startsWith(project + separator) ? name : project + separator + name);
   /** @param {unknown} value */
   const copy = (value) => parseJson(stringifyJson(value));
   const publish = () => {
@@ -207,11 +220,13 @@ const createTestDouble = () => {
   return {
     client: new Client(cluster),
     async setConfig(key, value) {
+      if (!key.startsWith("application/")) key = fullName(key, "/");
       if (value === undefined) cluster.configs.delete(key);
       else cluster.transact([{ key, ...copy(encodeValue(key, value)) }]);
       await publish();
     },
     async setFlag(name, value) {
+      name = fullName(name, ".");
       if (value === undefined) {
         cluster.flags.delete(name);
       } else {
@@ -230,6 +245,11 @@ const createTestDouble = () => {
       }
       cluster.instances.set(service, copy(instances));
       await publish();
+    },
+    async loseLock(name) {
+      const holder = cluster.locks.holder(name);
+      if (!holder) throw invalid(`nobody holds lock ${name}`);
+      await cluster.locks.takeAway(name, holder.id);
     },
     settled: () => cluster.settled(),
     get registrations() {

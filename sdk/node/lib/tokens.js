@@ -7,15 +7,21 @@ const OPAQUE_INTERVAL_MS = 60000;
 const RETRY_MS_MIN = 1000;
 const RETRY_MS_MAX = 10000;
 
-/** Returns when a JWT expires, or NaN for any other token. The signature is not verified.
+/** Returns the claims of a JWT, or none for any other token. The signature is not verified.
+ * @param {string} token @returns {Record<string, unknown>} */
+function claimsOf(token) {
+  try {
+    return Object(JSON.parse(Buffer.from(token.split(".")[1], "base64url").toString()));
+  } catch {
+    return {};
+  }
+}
+
+/** Returns when a JWT expires, or NaN for any other token.
  * @param {string} token */
 function expiryOf(token) {
-  try {
-    const { exp } = JSON.parse(Buffer.from(token.split(".")[1], "base64url").toString());
-    return typeof exp === "number" ? exp * 1000 : NaN;
-  } catch {
-    return NaN;
-  }
+  const { exp } = claimsOf(token);
+  return typeof exp === "number" ? exp * 1000 : NaN;
 }
 
 /** Returns after how many milliseconds the source is asked again.
@@ -97,4 +103,4 @@ class Tokens extends EventEmitter {
   }
 }
 
-module.exports = { Tokens, checkToken, renewalDelay };
+module.exports = { Tokens, checkToken, claimsOf, renewalDelay };

@@ -94,7 +94,8 @@ test("the cache file has no secrets, and belongs to one prefix and environment",
   await writeCache(cache, [plain, { key: "app/p", value: "hunter2", secret: true }], 7);
   assert.doesNotMatch(fs.readFileSync(cache.path, "utf8"), /hunter2/);
   fs.writeFileSync(cache.path, `\uFEFF${fs.readFileSync(cache.path, "utf8")}\r\n`);
-  assert.deepEqual(await readCache(cache), { items: [plain], secrets: ["app/p"], revision: 7 });
+  assert.deepEqual(await readCache(cache),
+    { items: [plain], secrets: ["app/p"], revision: 7, project: undefined });
   await assert.rejects(readCache({ ...cache, environment: "test" }), /environment "prod"/);
   const good = fs.readFileSync(cache.path, "utf8");
   fs.writeFileSync(cache.path, good.replace(/"sha256":"\w+",/, "")); // as earlier releases wrote it

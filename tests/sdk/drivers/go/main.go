@@ -61,6 +61,8 @@ func open(options confman.Options, onChange func(*settings),
 	prefix, ok := os.LookupEnv("DRIVER_PREFIX")
 	if !ok {
 		prefix = "app/"
+	} else if prefix == "-" {
+		prefix = ""
 	}
 	config, err := confman.Load(ctx, client, confman.Spec[settings]{
 		Prefix: prefix,
@@ -86,6 +88,7 @@ func openClients(n int) error {
 	var mu sync.Mutex
 	times := map[int64][]int64{}
 	os.Unsetenv("CONFMAN_CACHE_FILE")
+	os.Unsetenv("CONFMAN_CACHE_KEY_FILE")
 	os.Unsetenv("CONFMAN_INSTANCE")
 	for i := 0; i < n; i++ {
 		var last int64
@@ -169,6 +172,8 @@ func execute(client *confman.Client, config *confman.Config[settings], line stri
 		emit("registering", fields{})
 	case "watch", "balance", "pick", "picks", "failing":
 		return useService(client, words)
+	case "lock", "try_lock", "campaign", "held", "release", "leader", "observe":
+		return useLock(client, words)
 	default:
 		return errors.New("unknown command " + words[0])
 	}

@@ -25,7 +25,7 @@ function open(options) {
   const token = path && (() => readFile(path, "utf8"));
   const client = createClient({ token, ...options }).on("error", emitError);
   clients.push(client);
-  return client.load(prefix, validate);
+  return prefix === "-" ? client.load(validate) : client.load(prefix, validate);
 }
 
 // Opens clients, and reports each timeout that all of them have received.
@@ -111,11 +111,33 @@ function flagCommands(client) {
   };
 }
 
+function lockCommands(client) {
+  const locks = new Map();
+  const showLeader = (leader) => emit("leader", leader ?? { value: null, token: null });
+  const keep = (lock) => {
+    if (!lock) return emit("busy");
+    const { name, token, fence, signal } = lock;
+    locks.set(name, lock);
+    signal.addEventListener("abort", () => emit("lost", { token }));
+    return emit("locked", { token, fence });
+  };
+  return {
+    lock: (name, ttl) => client.lock(name, { ttlMs: ttl * 1000 }).then(keep),
+    try_lock: (name, ttl) => client.tryLock(name, { ttlMs: ttl * 1000 }).then(keep),
+    campaign: (name, ttl, value) => client.campaign(name, value, { ttlMs: ttl * 1000 }).then(keep),
+    held: (name) => emit("held", { held: locks.get(name).held }),
+    release: (name) => locks.get(name).release().then(() => emit("released")),
+    leader: (name) => client.leader(name).then(showLeader),
+    observe: (name) => client.observeLeader(name, showLeader),
+  };
+}
+
 async function serve(client, config) {
   const commands = {
     ...serviceCommands(client),
     ...storeCommands(client),
     ...flagCommands(client),
+    ...lockCommands(client),
     get: () => emit("current", config.current),
     bench: () => bench(config),
     clients: (count) => openClients(Number(count)),
