@@ -53,7 +53,8 @@ TABLE = dict(
     review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas
     schema=dict(write=("owner",) * 2),
     project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2,
-                 audit=("owner auditor",) * 2))
+                 audit=("owner auditor",) * 2,
+                 preview=(WRITERS + " ci",) * 2))
 
 
 def may(caller: str, verb: str, kind: str, place: Place) -> bool:
@@ -149,15 +150,17 @@ def on_the_project(one: Row) -> Action:
         return re.sub(r"^/v1/projects/(?!mall)\w+", "/v1/projects/{t}", path)
     first = tuple((method, aimed(path), body) for method, path, body in one.first
                   if method != "PUT" or "/mall" in path)    # the project that gets a share
-    verb = "manage" if one.route != "PROJECT" else "" if routes.writes(one) else "read"
-    if one.route == "PROJECT_SHARES" and not routes.writes(one):
-        verb = "read"
+    verb = "read" if not routes.writes(one) else "" if one.route == "PROJECT" else "manage"
     return Action(one._replace(path=aimed(one.path), first=first), "project", verb)
 
 
 SEGMENT_SET = ("POST", "/v1/txn?" + E,
                dict(changes=[dict(op="update", kind="segment", key="{t}", users=["v{n}"])]))
 PUBLIC_KEY = ("POST", "/v1/projects/{t}/keys", dict(role="public", environment=OPEN, name="web{n}"))
+OWN = "/v1/projects/{t}/environments"
+# A preview of OPEN itself would give the CI key that environment's secrets in the later rows.
+BASE = ("POST", OWN, dict(name="base", parent=OPEN))
+PREVIEW = ("POST", OWN, dict(name="pr{n}", parent="base", ttl_s=3600))
 
 ACTIONS = [
     *map(action_of, routes.ROWS),
@@ -178,6 +181,11 @@ ACTIONS = [
     variant("flag", "write", "TXN", "POST", "/v1/txn?" + E,
             dict(changes=[dict(op="update", kind="flag", key="{t}", public=True)]),
             routes.FLAG_PUT),
+    variant("project", "preview", "PROJECT_ENVIRONMENTS", *PREVIEW, BASE),
+    variant("project", "preview", "PROJECT_ENVIRONMENTS", "DELETE", OWN + "?name=pr{n}", None, BASE,
+            PREVIEW),
+    variant("project", "preview", "PROJECT_KEYS", "POST", PUBLIC_KEY[1], dict(environment="pr{n}"),
+            BASE, PREVIEW),
     variant("project", "manage", "PROJECT_KEYS", *PUBLIC_KEY),
     variant("project", "manage", "PROJECT_KEYS", "POST", PUBLIC_KEY[1] + "?key=web{n}&action=set",
             dict(origins=["https://shop.example"]), PUBLIC_KEY),

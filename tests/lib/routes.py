@@ -65,6 +65,7 @@ KEYS = PROJECT[1] + "/keys"
 SHARE = ("POST", PROJECT[1] + "/shares", {"kind": "secret", "name": "linked", "with": "mall{n}"})
 SHAREABLE = (PROJECT, ("PUT", "/v1/projects/mall{n}", dict(PROJECT[2], review=["prod"])),
              ("PUT", "/v1/secrets/prod/linked?namespace=store", dict(data=dict(a="v{n}"))))
+OWN = PROJECT[1] + "/environments"
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -271,6 +272,11 @@ REST = [
     *of_rest("PROJECT_KEYS", "POST", KEYS, dict(role="ci", name="k{n}"), ROOT_ONLY, PROJECT),
     *of_rest("PROJECT_KEYS", "DELETE", KEYS + "?key=old{n}", None, ROOT_ONLY, PROJECT,
              ("POST", KEYS, dict(role="ci", name="old{n}"))),
+    *of_rest("PROJECT_ENVIRONMENTS", "GET HEAD", OWN, None, ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_ENVIRONMENTS", "POST", OWN, dict(name="qa{n}", parent="prod"), ROOT_ONLY,
+             PROJECT),
+    *of_rest("PROJECT_ENVIRONMENTS", "DELETE", OWN + "?name=old{n}", None, ROOT_ONLY, PROJECT,
+             ("POST", OWN, dict(name="old{n}", parent="prod"))),
     *of_rest("USERS", "GET HEAD", "/v1/users", None, ROOT_ONLY),
     *of_rest("USER", "GET HEAD", "/v1/users/some", None, ROOT_ONLY),
     *of_rest("USER", "PUT", "/v1/users/new{n}", dict(roles=["read"]), ROOT_ONLY),

@@ -94,7 +94,8 @@ enum err gateway_access(const struct gateway_access *a, const struct http_reques
         { SPAN("access-control-allow-origin"), any ? SPAN("*") : origin },
         { SPAN("access-control-allow-headers"),
           SPAN("accept, content-type, authorization, if-match, if-none-match, last-event-id, "
-               "x-confman-environment, x-confman-reason, x-request-id, traceparent, "
+               "x-confman-environment, x-confman-project, x-confman-reason, "
+" x-request-id, traceparent, "
                "flagd-selector") },
         { SPAN("access-control-expose-headers"),
           SPAN("etag, location, retry-after, x-confman-age-ms, x-request-id") },

@@ -70,8 +70,8 @@ bool rest_key_complete_query(const struct project_role *key, struct http_request
     struct given given = { .environment = false };
     if (!options || http_query_each(http->query, arena, note_parameter, &given) != ERR_OK)
         return false;
-    bool lacks_environment =
-        !given.environment && !header_has_environment(http, options, given.flags);
+    bool lacks_environment = key->environment.len && !given.environment &&
+                             !header_has_environment(http, options, given.flags);
     bool lacks_prefix = options & PREFIX && !given.configs && !given.flags;
     if (lacks_environment)
         add_parameter(&http->query, SPAN("environment"), key->environment, arena);
@@ -86,7 +86,7 @@ bool rest_key_complete_query(const struct project_role *key, struct http_request
 void rest_key_complete_call(const struct project_role *key, struct rest_call *call,
                             struct arena *arena)
 {
-    if (call->route == ROUTE_SPRING)
+    if (call->route == ROUTE_SPRING && key->environment.len)
         spring_replace_default_profile(call, arena_copy(arena, key->environment));
     else if (call->route == ROUTE_FLAGS)
         flag_list_narrow(call, ARENA_JOIN(arena, key->project, SPAN(".")));
@@ -99,7 +99,7 @@ void rest_key_complete_subscription(const struct project_role *key, struct push_
 {
     if (m->topic == PUSH_OF_DRAFTS || m->topic == PUSH_OF_SERVICES)
         return;
-    if (!m->has_environment)
+    if (!m->has_environment && key->environment.len)
         m->environment = arena_copy(arena, key->environment);
     /* With `reads`, the client needs every config that its own ones could refer to. */
     if (m->has_text && !m->text.len && !m->has_reads)

@@ -69,6 +69,7 @@ struct rest_call {
         struct document_request *document;
         struct enroll_request *enroll;
         struct flag_report *flag_report;
+        struct own_environment_request *own_environment;
         struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;

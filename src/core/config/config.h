@@ -94,7 +94,15 @@ struct environment_names {
     struct span *items;
     size_t n;
 };
+/* Lists the shared environments. */
 struct environment_names environment_list(const struct kv *kv, struct arena *arena);
+/* Returns the list, followed by the project's own environments. */
+struct environment_names environment_add_own(const struct kv *kv, struct environment_names list,
+                                             struct span project, struct arena *arena);
+/* Returns the environments that can inherit the config or flag `name`: the shared ones that have a
+ * record, and the own ones of its project. */
+struct environment_names environment_list_heirs(const struct kv *kv, struct span name,
+                                                struct arena *arena);
 /* Builds the transaction that writes an environment's record. Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_build_put_txn(const struct links *references, const struct kv *kv,

@@ -53,6 +53,9 @@ static struct span parent_after(const struct links *l, const struct kv *kv,
 {
     struct typed_value record;
     bool fresh;
+    struct span parent = own_environment_parent(kv, name);
+    if (parent.len)
+        return arena_copy(arena, parent);
     struct span key = environment_record_key(arena, name);
     return config_lookup_after_txn(kv, txn, NULL, key, revision, &fresh, &record)
                ? links_parse_parent(l, key, record.value, arena)
@@ -97,7 +100,8 @@ bool environment_ancestry_is_retained(const struct kv *kv, int64_t revision, str
     const struct kv_version *v;
     bool known = true;
     for (size_t i = 0; i < n && known; i++)
-        known = kv_get_from_retained_history(kv, environment_record_key(arena, chain[i]), revision,
+        known = own_environment_exists(kv, chain[i]) ||
+                kv_get_from_retained_history(kv, environment_record_key(arena, chain[i]), revision,
                                              &v) != ERR_COMPACTED;
     return known;
 }
@@ -159,9 +163,32 @@ struct environment_names environment_list(const struct kv *kv, struct arena *are
     for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++)
         for (struct span from = SPAN_NONE, name;
              all.n < LISTED_MAX && next_name(kv, kinds[i], &from, arena, &name);)
-            if (environment_name_is_valid(name) && !span_list_contains(all.items, all.n, name))
+            if (environment_name_is_valid(name) && !own_environment_exists(kv, name) &&
+                !span_list_contains(all.items, all.n, name))
                 all.items[all.n++] = name;
     return all;
+}
+
+struct environment_names environment_add_own(const struct kv *kv, struct environment_names list,
+                                             struct span project, struct arena *arena)
+{
+    struct own_environments own = own_environments_list(kv, project, arena);
+    struct environment_names all = { ARENA_ARRAY(arena, struct span, list.n + own.n + 1), 0 };
+    for (; all.n < list.n + own.n; all.n++)
+        all.items[all.n] = all.n < list.n ? list.items[all.n] : own.items[all.n - list.n].name;
+    return all;
+}
+
+struct environment_names environment_list_heirs(const struct kv *kv, struct span name,
+                                                struct arena *arena)
+{
+    struct kv_range range = environment_key_range(arena);
+    struct kv_range_result found;
+    CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
+    struct environment_names all = { ARENA_ARRAY(arena, struct span, found.n + 1), found.n };
+    for (size_t i = 0; i < found.n; i++)
+        all.items[i] = span_from(kv_key(found.items[i]), range.key.len);
+    return environment_add_own(kv, all, project_name_of(name), arena);
 }
 
 bool config_refuses_unknown_environment(const struct machine *m, const struct kv *kv,
@@ -235,6 +262,11 @@ enum err environment_check_count_and_inheritance(const struct links *references,
             ? NULL
             : names_after(kv, txn, arena, &n);
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
+    *detail = "this is a project's own environment, which is no parent of a shared one and whose "
+              "parent never changes";
+    if (own_environment_exists(kv, name) ||
+        own_environment_exists(kv, parent_after(references, kv, txn, name, 0, arena)))
+        return ERR_PROJECT_CONFLICT;
     *detail = "there would be more than 200 environments";
     if (n > ENVIRONMENTS_MAX && !kv_get(kv, key, 0))
         return ERR_ENVIRONMENTS;

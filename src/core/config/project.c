@@ -112,7 +112,7 @@ void project_warn_of_nested_name(const struct config_callbacks *world, const str
 static bool reaches(const struct kv *kv, const struct project *p, struct span environment,
                     struct arena *arena)
 {
-    return project_has(p->environments, environment) ||
+    return project_has_environment(kv, p, environment) ||
            project_scope_find(project_scope(kv, p, arena), environment);
 }
 
@@ -150,8 +150,10 @@ const char *project_environment_error(const struct config_callbacks *world, cons
                    "a write to project %.*s must name its environment; give -e, or "
                    "environment= over REST, with one of",
                    SPAN_ARG(p.name));
-    for (size_t i = 0; i < p.environments.n; i++)
-        buf_format(&b, "%s %.*s", i ? "," : "", SPAN_ARG(p.environments.items[i]));
+    struct project_names all = project_environment_names(kv, &p, arena);
+    for (size_t i = 0; i < all.n; i++)
+        buf_format(&b, "%s %.*s", i ? "," : "",
+                   SPAN_ARG(own_environment_shorten(kv, p.name, all.items[i])));
     if (!project_has(p.environments, SPAN(PROJECT_BASE)))
         buf_text(&b, ", " PROJECT_BASE);
     return arena_take_text(arena, &b);
@@ -177,8 +179,9 @@ static bool inherits(const struct reference_check *c, struct span heir, struct s
 static void check_environment(struct reference_check *c, const struct project *p,
                               const struct reference *r)
 {
-    for (size_t i = 0; i < p->environments.n && !c->error; i++) {
-        struct span reader = p->environments.items[i];
+    struct project_names readers = project_environment_names(c->kv, p, c->arena);
+    for (size_t i = 0; i < readers.n && !c->error; i++) {
+        struct span reader = readers.items[i];
         if (inherits(c, reader, c->environment) && !inherits(c, reader, r->environment))
             c->error = arena_format(c->arena,
                                     "${%.*s} names an environment that the application in %.*s "

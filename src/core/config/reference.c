@@ -311,14 +311,10 @@ static bool leads_back(struct cycles *r, const struct visited_config *start)
 enum err reference_find_cycle(struct cycles *r, struct span environment, struct span key,
                               struct span *seen_by)
 {
-    struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
-    struct kv_range_result found;
-    all.range_end = kv_prefix_end(all.key, r->arena);
-    enum err e = kv_range(r->kv, &all, r->arena, &found);
-    CHECK(e == ERR_OK);
+    struct environment_names found = environment_list_heirs(r->kv, key, r->arena);
     /* The environment itself, which may have no record, and then its descendants. */
     for (size_t i = 0; i <= found.n; i++) {
-        struct span name = i ? span_from(kv_key(found.items[i - 1]), all.key.len) : environment;
+        struct span name = i ? found.items[i - 1] : environment;
         const struct chain *c = chain_of(r, name);
         struct visited_config start;
         bool heir = false;

@@ -185,22 +185,16 @@ void dangling_find_references(struct dangling_refs_search *m, enum reference_kin
                               struct span environment, struct span name)
 {
     struct deleted_target t = { .m = m, .kind = kind };
-    struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
-    struct kv_range_result r;
     if (!m->world->links || !links_count(m->world->links))
         return;
     m->environment = environment;
     m->name = name;
     m->n_told = 0;
-    all.range_end = kv_prefix_end(all.key, m->scratch);
-    enum err e = kv_range(m->kv, &all, m->scratch, &r);
-    CHECK(e == ERR_OK);
+    struct environment_names heirs = environment_list_heirs(m->kv, name, m->scratch);
     check_environment(&t, environment);
-    for (size_t i = 0; i < r.n && m->looked <= REFERRERS_EXAMINED_MAX; i++) {
-        struct span heir = span_from(kv_key(r.items[i]), all.key.len);
-        if (!span_equal(heir, environment))
-            check_environment(&t, heir);
-    }
+    for (size_t i = 0; i < heirs.n && m->looked <= REFERRERS_EXAMINED_MAX; i++)
+        if (!span_equal(heirs.items[i], environment))
+            check_environment(&t, heirs.items[i]);
 }
 
 bool dangling_search_is_incomplete(const struct dangling_refs_search *m)
@@ -266,6 +260,7 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
 /* ---- references to a secret that is about to be deleted, or to lose a field ---- */
 
 struct secret_referrers {
+    struct environment_names readers; /* in which "@env" leads to the secret */
     const struct config_callbacks *world;
     const struct kv *kv;
     const struct secret_loss *loss;
@@ -316,15 +311,15 @@ static void match_secret(void *context, const struct reference *r)
         s->field = arena_copy(s->arena, r->member);
 }
 
-/* True if the environment of the secret's folder gets the config `name` from `ancestor`. */
-static bool inherits_after_write(const struct secret_referrers *s, struct span ancestor,
+/* True if the environment `reader` gets the config `name` from `ancestor`. */
+static bool inherits_after_write(const struct secret_referrers *s, struct span reader, struct span ancestor,
                                  struct span name, struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct typed_value any;
     bool fresh;
     size_t i = 0;
-    size_t n = environment_ancestry_after_txn(s->kv, s->loss->txn, s->folder, 0, arena, chain);
+    size_t n = environment_ancestry_after_txn(s->kv, s->loss->txn, reader, 0, arena, chain);
     while (i < n && !span_equal(chain[i], ancestor) &&
            !config_lookup_after_txn(s->kv, s->loss->txn, NULL,
                                     config_build_store_key(arena, chain[i], name), 0, &fresh, &any))
@@ -333,7 +328,7 @@ static bool inherits_after_write(const struct secret_referrers *s, struct span a
 }
 
 /* True if `v`, a value of the config `key`, would break. A reference with "@env" leads to
- * the secret only if the environment of its folder reads that config. */
+ * the secret only if an environment that uses the secret reads that config. */
 static bool would_break(struct secret_referrers *s, struct span key, struct typed_value v)
 {
     struct span environment, name;
@@ -341,8 +336,11 @@ static bool would_break(struct secret_referrers *s, struct span key, struct type
     s->breaks = false;
     config_split_key(key, &environment, &name);
     arena_open(&scratch, s->arena->alloc);
-    if (s->path.data != s->env_path.data || span_equal(environment, s->folder) ||
-        inherits_after_write(s, environment, name, &scratch))
+    bool reads = s->path.data != s->env_path.data;
+    for (size_t i = 0; i < s->readers.n && !reads; i++)
+        reads = span_equal(environment, s->readers.items[i]) ||
+                inherits_after_write(s, s->readers.items[i], environment, name, &scratch);
+    if (reads)
         config_for_each_reference(v.value, v.type, &scratch, match_secret, s);
     arena_close(&scratch);
     return s->breaks;
@@ -412,7 +410,9 @@ struct config_errors secret_find_referrers(const struct config_callbacks *world,
     if (!secret_ref_follows_env(kv, loss->name_space, loss->path))
         search_path(&s, loss->path);
     if (environment_name_is_valid(s.folder) &&
-        secret_ref_follows_env(kv, loss->name_space, s.env_path))
+        secret_ref_follows_env(kv, loss->name_space, s.env_path)) {
+        s.readers = secret_list_readers(kv, loss, arena);
         search_path(&s, s.env_path);
+    }
     return s.faults;
 }

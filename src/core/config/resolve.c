@@ -297,7 +297,7 @@ static struct span folder_of_reader(const struct resolve_context *r, struct span
         !project_load(r->kv, project, r->arena, &p))
         return environment;
     for (size_t i = 0; i < r->levels; i++) {
-        bool skipped = !project_has(p.environments, r->chain[i]);
+        bool skipped = !project_has_environment(r->kv, &p, r->chain[i]);
         for (size_t k = 0; k < i && !skipped; k++) {
             size_t n = environment_load_ancestry(r->kv, r->chain[k], 0, r->arena, ancestry);
             skipped = project_has((struct project_names){ ancestry, n }, r->chain[i]);
@@ -308,13 +308,25 @@ static struct span folder_of_reader(const struct resolve_context *r, struct span
     return environment;
 }
 
+/* Whoever follows the secrets of a read must also learn when a preview gets one of its own. */
+static void note_missing_secret(struct resolve_context *r, struct span name_space, struct span path)
+{
+    if (!r->secrets && r->on_secret)
+        r->on_secret(r->on_secret_context, name_space, path);
+    else if (r->secrets && r->on_lookup)
+        r->on_lookup(r->on_lookup_context, secret_store_key(name_space, path, r->arena));
+}
+
 static bool resolve_own_secret(struct resolve_context *r, struct span environment,
                                struct reference *ref, struct typed_value *out)
 {
     if (!secret_ref_follows_env(r->kv, ref->name_space, ref->key))
         return resolve_secret(r, ref, out);
     environment = folder_of_reader(r, ref->name_space, environment);
+    struct span own = secret_ref_own_path(r->kv, ref->name_space, ref->key, environment, r->arena);
     ref->key = secret_ref_path(r->kv, ref->name_space, ref->key, environment, r->arena);
+    if (!span_equal(own, ref->key))
+        note_missing_secret(r, ref->name_space, own);
     if (resolve_secret(r, ref, out))
         return true;
     r->detail = arena_format(r->arena, "%s (@env is %.*s)", r->detail, SPAN_ARG(environment));

@@ -12,19 +12,82 @@
 #include "core/config/project.h"
 #include "core/config/sharing.h"
 
-enum { NAME_SHOWN_MAX = 80 };
+enum { NAME_SHOWN_MAX = 80, MISSING_SECRETS_MAX = 100 };
 
 bool secret_ref_follows_env(const struct kv *kv, struct span name_space, struct span path)
 {
     return span_starts(path, SPAN(SECRET_ENV_FOLDER)) && project_exists(kv, name_space);
 }
 
-struct span secret_ref_path(const struct kv *kv, struct span name_space, struct span path,
-                            struct span environment, struct arena *arena)
+struct span secret_ref_own_path(const struct kv *kv, struct span name_space, struct span path,
+                                struct span environment, struct arena *arena)
 {
     if (!secret_ref_follows_env(kv, name_space, path))
         return path;
-    return ARENA_JOIN(arena, environment, SPAN("/"), span_from(path, strlen(SECRET_ENV_FOLDER)));
+    struct span folder = own_environment_shorten(kv, name_space, environment);
+    if (folder.len == environment.len && project_shared_folder(kv, environment, arena).len)
+        folder = project_shared_folder(kv, environment, arena);
+    return ARENA_JOIN(arena, folder, SPAN("/"), span_from(path, strlen(SECRET_ENV_FOLDER)));
+}
+
+static bool has_secret(const struct kv *kv, struct span name_space, struct span path,
+                       struct arena *arena)
+{
+    const struct kv_version *record = kv_get(kv, secret_store_key(name_space, path, arena), 0);
+    if (!record)
+        return false;
+    struct secret *s = ARENA_NEW(arena, struct secret);
+    const struct secret_version *v =
+        secret_read(kv_value(record), s) == ERR_OK ? secret_find(s, 0) : NULL;
+    return v && !v->deleted && !v->destroyed;
+}
+
+/* Returns the path in the parent's folder if `path` is in that of a preview, or an empty span. */
+static struct span path_in_parent(const struct kv *kv, struct span name_space, struct span path,
+                                  struct arena *arena)
+{
+    struct own_environment e;
+    struct span folder = span_cut(&path, '/');
+    if (!own_environment_load(kv, own_environment_name(name_space, folder, arena), arena, &e) ||
+        !own_environment_is_preview(&e))
+        return SPAN_NONE;
+    return ARENA_JOIN(arena, own_environment_shorten(kv, name_space, e.parent), SPAN("/"), path);
+}
+
+struct span secret_inherited_path(const struct kv *kv, struct span name_space, struct span path,
+                                  struct arena *arena)
+{
+    struct span inherited = path_in_parent(kv, name_space, path, arena);
+    return inherited.len && !has_secret(kv, name_space, path, arena) ? inherited : path;
+}
+
+struct span secret_ref_path(const struct kv *kv, struct span name_space, struct span path,
+                            struct span environment, struct arena *arena)
+{
+    struct span own = secret_ref_own_path(kv, name_space, path, environment, arena);
+    return own.data == path.data || !own_environment_exists(kv, environment)
+               ? own
+               : secret_inherited_path(kv, name_space, own, arena);
+}
+
+struct environment_names secret_list_readers(const struct kv *kv, const struct secret_loss *loss,
+                                             struct arena *arena)
+{
+    struct span name = loss->path, folder = span_cut(&name, '/');
+    struct span reference = ARENA_JOIN(arena, SPAN(SECRET_ENV_FOLDER), name);
+    struct own_environments own = own_environments_list(kv, loss->name_space, arena);
+    struct environment_names readers = { ARENA_ARRAY(arena, struct span, own.n + 1), 0 };
+    struct span inherited = path_in_parent(kv, loss->name_space, loss->path, arena);
+    /* A preview that loses its own secret goes back to its parent's. */
+    if (!loss->before && inherited.len && has_secret(kv, loss->name_space, inherited, arena))
+        return readers;
+    if (!own_environment_exists(kv, own_environment_name(loss->name_space, folder, arena)))
+        readers.items[readers.n++] = folder;
+    for (const struct own_environment *e = own.items; e < own.items + own.n; e++)
+        if (span_equal(secret_ref_path(kv, loss->name_space, reference, e->name, arena),
+                       loss->path))
+            readers.items[readers.n++] = e->name;
+    return readers;
 }
 
 bool secret_data_has_field(const struct jdoc *data, struct span field)
@@ -242,6 +305,16 @@ static bool is_shared(const struct written_config *k, const struct secret_use *u
                                     k->c->scratch, why);
 }
 
+/* True for the reader's own folder, and for that of its parent if it is a preview. */
+static bool is_readers_folder(const struct written_config *k, struct span folder)
+{
+    const struct kv *kv = k->c->kv;
+    struct span project = k->project.name, parent = own_environment_parent(kv, k->reader);
+    return span_equal(folder, own_environment_shorten(kv, project, k->reader)) ||
+           (parent.len && span_equal(folder, own_environment_shorten(kv, project, parent)) &&
+            project_is_open_preview(kv, &k->project, k->reader, k->c->scratch));
+}
+
 /* Returns true if the write was refused. */
 static bool check_reach(const struct written_config *k, const struct secret_use *u)
 {
@@ -249,9 +322,9 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
     const char *why;
     if (is_shared(k, u, &why))
         return why && report(k, u, true, ERR_REFERENCE_INVALID, why);
-    if (span_equal(folder, k->reader))
+    if (is_readers_folder(k, folder))
         return false;
-    if (project_has(k->project.environments, folder))
+    if (project_folder_environment(k->c->kv, &k->project, folder, k->c->scratch).len)
         return report(k, u, true, ERR_REFERENCE_INVALID,
                       arena_format(k->c->scratch,
                                    "would give environment %.*s a secret of %.*s; write "
@@ -322,8 +395,8 @@ static const char *suggest_namespace(const struct written_config *k, const struc
 static bool lacks_folder(const struct written_config *k, const struct secret_use *u)
 {
     const char *why;
-    return (span_equal(project_folder(k, u), k->reader) || is_shared(k, u, &why)) &&
-           !project_has(k->project.environments, k->reader);
+    return (is_readers_folder(k, project_folder(k, u)) || is_shared(k, u, &why)) &&
+           !project_has_environment(k->c->kv, &k->project, k->reader);
 }
 
 /* A caller who may not reveal the secret gets this advice whether or not it has a record. */
@@ -428,9 +501,10 @@ void config_check_secret_refs(struct validator *c, struct span key, bool deletes
         k.project = (struct project){ .name = SPAN_NONE };
     }
     bool refused = check_reader(&k, k.environment);
-    for (size_t i = 0; i < k.project.environments.n && !refused; i++)
-        if (!span_equal(k.project.environments.items[i], k.environment))
-            refused = check_reader(&k, k.project.environments.items[i]);
+    struct project_names readers = project_environment_names(c->kv, &k.project, c->scratch);
+    for (size_t i = 0; i < readers.n && !refused; i++)
+        if (!span_equal(readers.items[i], k.environment))
+            refused = check_reader(&k, readers.items[i]);
 }
 
 /* Returns NULL for the empty data of a missing secret. */
@@ -479,17 +553,78 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
     struct written_config k = { .c = &c };
     struct walk w = { .world = world, .kv = kv, .arena = arena };
     config_split_key(x->key, &w.environment, &k.name);
+    k.reader = w.environment;
     config_for_each_reference(x->value, x->type, arena, visit_reference, &w);
     bool writer = project_of(kv, k.name, arena, &k.project) &&
                   caller_is_member(world, k.project.name) &&
                   config_project_role(world, SPAN_NONE, k.project.name) >= PROJECT_DEVELOPER;
     for (const struct secret_use *u = w.uses; u; u = u->next) {
-        bool told =
-            may_reveal(&k, u) || (writer && span_equal(project_folder(&k, u), w.environment));
+        bool told = may_reveal(&k, u) || (writer && is_readers_folder(&k, project_folder(&k, u)));
         enum err e = told && !u->external ? find_field(&c, u) : ERR_OK;
         if (e == ERR_SECRET_NOT_FOUND || e == ERR_REFERENCE_UNKNOWN)
             each(context, u->text);
     }
+}
+
+/* ---- the secrets that an environment lacks ---- */
+
+struct lack_search {
+    const struct kv *kv;
+    struct span project, environment, prefix;
+    const struct span *nearer; /* the environments that come before the one being scanned */
+    size_t n_nearer;
+    struct arena *arena;
+    struct project_names found;
+    struct span *names;
+};
+
+static void note_lack(void *context, const struct reference *r)
+{
+    struct lack_search *s = context;
+    if (!r->secret || !span_equal(r->name_space, s->project) ||
+        !span_starts(r->key, SPAN(SECRET_ENV_FOLDER)) || s->found.n == MISSING_SECRETS_MAX)
+        return;
+    struct span name = span_from(r->key, strlen(SECRET_ENV_FOLDER));
+    if (project_has(s->found, name))
+        return;
+    struct span path = secret_ref_path(s->kv, s->project, r->key, s->environment, s->arena);
+    if (!has_secret(s->kv, s->project, path, s->arena))
+        s->names[s->found.n++] = arena_copy(s->arena, name);
+}
+
+static bool visit_config(void *context, struct span key, const struct kv_version *v)
+{
+    struct lack_search *s = context;
+    struct span environment, name;
+    if (!span_starts(key, s->prefix))
+        return false;
+    if (!v || !span_contains(kv_value(v), SPAN("${secret:")))
+        return true;
+    config_split_key(key, &environment, &name);
+    for (size_t i = 0; i < s->n_nearer; i++)
+        if (kv_get(s->kv, config_build_store_key(s->arena, s->nearer[i], name), 0))
+            return true;
+    config_for_each_reference(kv_value(v), v->type, s->arena, note_lack, s);
+    return true;
+}
+
+struct project_names secret_refs_list_missing(const struct kv *kv, struct span project,
+                                              struct span environment, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_current_ancestry(kv, environment, arena, chain);
+    struct span *names = ARENA_ARRAY(arena, struct span, MISSING_SECRETS_MAX);
+    struct lack_search s = { kv, project, environment,  SPAN_NONE, chain,
+                             0,  arena,   { names, 0 }, names };
+    if (!environment_exists(kv, environment, arena)) /* A dry run has not created it. */
+        chain[levels++] = SPAN(PROJECT_BASE);
+    for (; s.n_nearer < levels; s.n_nearer++)
+        for (const char *end = "./"; *end; end++) {
+            s.prefix = config_build_store_key(arena, chain[s.n_nearer],
+                                              ARENA_JOIN(arena, project, span_of(end, 1)));
+            kv_scan(kv, s.prefix, 0, visit_config, &s);
+        }
+    return s.found;
 }
 
 /* ---- ranges of secrets ---- */

@@ -5,6 +5,7 @@
  * such a path as it is written, so creating or deleting a project does not change the index. */
 #pragma once
 #include "core/config/config.h"
+#include "core/project/project.h"
 
 #define SECRET_ENV_FOLDER "@env/"
 
@@ -12,6 +13,17 @@ bool secret_ref_follows_env(const struct kv *kv, struct span name_space, struct 
 /* Returns the path of the secret that a reference means when it is read in the environment. */
 struct span secret_ref_path(const struct kv *kv, struct span name_space, struct span path,
                             struct span environment, struct arena *arena);
+/* The same, but also if a preview lacks the secret and so uses its parent's. */
+struct span secret_ref_own_path(const struct kv *kv, struct span name_space, struct span path,
+                                struct span environment, struct arena *arena);
+/* Returns the path in the parent's folder if `path` names a secret that a preview lacks, and
+ * otherwise `path`. */
+struct span secret_inherited_path(const struct kv *kv, struct span name_space, struct span path,
+                                  struct arena *arena);
+/* Returns the first 100 secrets that the project's configs need in the environment, and that it
+ * lacks. The names do not include the folder. */
+struct project_names secret_refs_list_missing(const struct kv *kv, struct span project,
+                                              struct span environment, struct arena *arena);
 /* True if `data`, which may be NULL, is a JSON object in which a reference would find the field. */
 bool secret_data_has_field(const struct jdoc *data, struct span field);
 
@@ -22,6 +34,9 @@ struct secret_loss {
     const struct jdoc *before, *after;
     const struct kv_txn *txn; /* whose writes of configs count as applied; may be NULL */
 };
+/* Returns the environments in which a reference with "@env" leads to the secret. */
+struct environment_names secret_list_readers(const struct kv *kv, const struct secret_loss *loss,
+                                             struct arena *arena);
 /* Returns one error for each config that the write would break, and one for a running rollout. */
 struct config_errors secret_find_referrers(const struct config_callbacks *world,
                                            const struct kv *kv, const struct secret_loss *loss,

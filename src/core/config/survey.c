@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "core/config/guard/impact.h"
 #include "core/config/guard/links.h"
+#include "core/env/own.h"
 
 enum {
     SURVEY_VALUES_MAX = 1000,
@@ -163,17 +164,14 @@ static void survey_rollouts(struct surveyor *s, const struct rollout_set *runnin
 
 static void load_declared(struct surveyor *s)
 {
-    struct kv_range all = environment_key_range(s->arena);
-    struct kv_range_result found;
-    enum err e = kv_range(s->kv, &all, s->arena, &found);
-    CHECK(e == ERR_OK);
-    s->out->complete = s->out->complete && !found.more;
+    struct environment_names found = environment_list_heirs(s->kv, s->name, s->arena);
+    s->out->complete = s->out->complete && kv_count(s->kv, keys_prefix(KEYS_ENV),
+                                                    keys_prefix_end(KEYS_ENV)) <= ENVIRONMENTS_MAX;
     s->declared = ARENA_ARRAY(s->arena, struct lineage, found.n + 1);
     s->n_declared = found.n;
     for (size_t i = 0; i < found.n; i++)
         s->declared[i].levels = environment_ancestry_after_txn_cached(
-            links_of(s->callbacks), s->kv, NULL, span_from(kv_key(found.items[i]), all.key.len), 0,
-            s->arena, s->declared[i].chain);
+            links_of(s->callbacks), s->kv, NULL, found.items[i], 0, s->arena, s->declared[i].chain);
 }
 
 void schema_validate_existing_configs(const struct config_callbacks *callbacks, const struct kv *kv,
@@ -192,8 +190,8 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
     load_declared(&s);
     if (callbacks->rollouts)
         survey_rollouts(&s, rollout_get_rollouts_still_in_effect(callbacks->rollouts));
-    for (int i = 0; !s.over && environment_next_name(kv, &from, arena, &environment); i++) {
-        s.over = i == ENVIRONMENTS_MAX;
+    for (int i = 0; !s.over && environment_next_name(kv, &from, arena, &environment);) {
+        s.over = !own_environment_exists(kv, environment) && i++ == ENVIRONMENTS_MAX;
         if (!s.over)
             survey_environment(&s, environment);
     }

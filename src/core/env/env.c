@@ -1,6 +1,7 @@
 /* Checks the names of environments, and parses their records. */
 #include "core/env/env.h"
 #include "base/format.h"
+#include "core/env/own.h"
 #include "core/keys/keys.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -111,7 +112,8 @@ bool environment_exists(const struct kv *kv, struct span name, struct arena *are
 {
     static const enum keys_prefix_id kinds[] = { KEYS_CONFIG, KEYS_FLAG };
     bool exists = span_is(name, "default") || span_is(name, "mesh") ||
-                  kv_get(kv, environment_record_key(arena, name), 0);
+                  kv_get(kv, environment_record_key(arena, name), 0) ||
+                  own_environment_exists(kv, name);
     for (size_t i = 0; !exists && i < sizeof(kinds) / sizeof(*kinds); i++) {
         struct span prefix = ARENA_JOIN(arena, keys_prefix(kinds[i]), name, SPAN("/"));
         exists = kv_has_keys(kv, prefix, kv_prefix_end(prefix, arena));
@@ -125,4 +127,12 @@ const char *environment_unknown_message(struct span name, struct arena *arena)
                         "there is no environment %.*s; correct the name, or create it with: "
                         "confman environment set %.*s",
                         SPAN_ARG(name), SPAN_ARG(name));
+}
+
+struct span environment_load_parent(const struct kv *kv, struct span name, struct arena *arena)
+{
+    struct span parent = own_environment_parent(kv, name);
+    const struct kv_version *v =
+        parent.len ? NULL : kv_get(kv, environment_record_key(arena, name), 0);
+    return v ? environment_parse_parent(kv_value(v), arena) : arena_copy(arena, parent);
 }

@@ -43,6 +43,8 @@ const char *environment_update_field(const struct jdoc *field, struct environmen
 const char *environment_update_record(const struct jdoc *fields, struct environment_record *record);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);
+/* Returns today's parent of a shared environment or of a project's own, or an empty span. */
+struct span environment_load_parent(const struct kv *kv, struct span name, struct arena *arena);
 /* True if environment_parse_parent needs the JSON parser to read this record. That can be the case
  * for a record from a raw write. */
 bool environment_record_is_noncanonical_json(struct span record);

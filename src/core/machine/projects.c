@@ -3,6 +3,7 @@
 #include "core/machine/projects.h"
 #include "core/keys/keys.h"
 #include "core/machine/shared.h"
+#include "core/project/own.h"
 #include "core/project/review.h"
 #include "core/project/share.h"
 
@@ -62,13 +63,32 @@ static bool gains_git_key(const struct machine *m, const struct auth_goal *g, st
     return gains;
 }
 
+/* Developers and the CI key manage the keys of previews. */
+static bool is_preview_key(const struct machine *m, const struct request *r, struct span project)
+{
+    const struct auth_goal *g = r->goal;
+    struct project_role key;
+    struct arena scratch;
+    if (r->type != REQUEST_TXN || !machine_supports(m, FEATURE_0_5) ||
+        !(g->n_roles ? project_role_parse(g->roles[0], &key)
+                     : project_key_of(m->auth, g->user, &key)))
+        return false;
+    arena_open(&scratch, m->alloc);
+    bool may = project_may_manage_key(m->kv, m->auth, r->author,
+                                      (struct project_role){ project, key.kind, key.environment },
+                                      &scratch);
+    arena_close(&scratch);
+    return may;
+}
+
 bool machine_owner_may(const struct machine *m, const struct request *r)
 {
     const struct auth_goal *g = r->goal;
     if (m->level < MACHINE_LEVEL_0_4 || g->role.len || g->exact)
         return false;
     struct span project = r->type == REQUEST_TXN ? project_of_key(m, g) : project_of_member(g);
-    return project.len && is_owner(m, r->author, project) && !gains_git_key(m, g, project);
+    return project.len && (is_owner(m, r->author, project) || is_preview_key(m, r, project)) &&
+           !gains_git_key(m, g, project);
 }
 
 bool machine_owner_may_share(const struct machine *m, const struct request *r)
@@ -237,11 +257,42 @@ static void follow_record(struct follower *f, const struct kv_change *c)
             replicate(f, REGION_ROLE, after.items[i]);
 }
 
+/* The transaction that removes an own environment has deleted the accounts of its keys. */
+static void delete_key_users(struct follower *f, struct project_role role, struct span role_name)
+{
+    struct auth *auth = f->machine->auth;
+    struct auth_names users;
+    auth_users(auth, &f->arena, &users);
+    for (size_t i = 0; i < users.n; i++) {
+        if (!project_is_key_role(users.items[i], &role) ||
+            !auth_has_own_role(auth, users.items[i], role_name))
+            continue;
+        struct span user = arena_copy(&f->arena, users.items[i]);
+        if (auth_user_delete(auth, user) == ERR_OK)
+            replicate(f, REGION_USER, user);
+    }
+}
+
+static void follow_own_environment(struct follower *f, const struct kv_change *c)
+{
+    struct own_environment e;
+    if (!own_environment_parse(c->now->tombstone ? c->replaced : c->now, &f->arena, &e))
+        return;
+    struct project_role role = { e.project, PROJECT_APP, e.name };
+    struct span name = project_role_name(role, &f->arena);
+    if (c->now->tombstone) {
+        delete_key_users(f, role, name);
+        delete_role(f, name);
+    } else if (auth_role_add(f->machine->auth, name) == ERR_OK) {
+        replicate(f, REGION_ROLE, name);
+    }
+}
+
 void machine_follow_projects(struct machine *m, const struct command *c,
                              const struct kv_change *changes, size_t n, bool shared)
 {
     struct span records = keys_prefix(KEYS_PROJECT);
-    bool projects = false, environments = false, disables = false;
+    bool projects = false, environments = false, own = false, disables = false;
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (!keys_is_reserved(key))
@@ -249,12 +300,15 @@ void machine_follow_projects(struct machine *m, const struct command *c,
         projects |= span_starts(key, records);
         environments |= span_starts(key, keys_prefix(KEYS_ENV));
         environments |= m->level >= MACHINE_LEVEL_0_5 && span_starts(key, keys_prefix(KEYS_SHARE));
+        own |= span_starts(key, keys_prefix(KEYS_ENV_OWN));
         disables |= span_starts(key, keys_prefix(KEYS_DISABLED));
     }
     if (disables && m->level >= MACHINE_LEVEL_0_4) /* Sessions are dated by the auth revision. */
         auth_source_changed(m->auth);
+    own = own && machine_supports(m, FEATURE_0_5);
     if (m->level < MACHINE_LEVEL_0_4 ||
-        !(projects || (environments && kv_has_keys(m->kv, records, keys_prefix_end(KEYS_PROJECT)))))
+        !(projects || own ||
+          (environments && kv_has_keys(m->kv, records, keys_prefix_end(KEYS_PROJECT)))))
         return;
     auth_source_changed(m->auth);
     if (c->request.type == REQUEST_REGION) /* The region that wrote a record sends its roles too. */
@@ -265,6 +319,8 @@ void machine_follow_projects(struct machine *m, const struct command *c,
     for (size_t i = 0; i < n; i++) {
         if (span_starts(kv_key(changes[i].now), records))
             follow_record(&f, &changes[i]);
+        else if (own && span_starts(kv_key(changes[i].now), keys_prefix(KEYS_ENV_OWN)))
+            follow_own_environment(&f, &changes[i]);
         arena_reset(&f.arena);
     }
     if (projects)

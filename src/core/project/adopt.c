@@ -76,7 +76,7 @@ static int64_t count_services(struct search *s, const struct project *p)
         int64_t instances = 0;
         for (size_t k = 0; k < p->environments.n; k++) {
             struct span name_space =
-                project_service_namespace(p, p->environments.items[k], s->arena);
+                project_service_namespace(s->kv, p, p->environments.items[k], s->arena);
             if (name_space.len)
                 instances +=
                     count_prefix(s, ARENA_JOIN(s->arena, keys_prefix(KEYS_SERVICE), name_space,

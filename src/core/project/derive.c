@@ -45,7 +45,16 @@ static void allow_verb(struct deriver *d, enum keys_prefix_id verb, struct span 
 static void allow_secrets(struct deriver *d, enum auth_right right, struct span environment)
 {
     struct span all = derive_folder(d, KEYS_SECRET, d->project->name);
-    derive_allow_prefix(d, right, ARENA_JOIN(d->arena, all, environment, SPAN("/")));
+    struct span folder = own_environment_shorten(d->kv, d->project->name, environment);
+    derive_allow_prefix(d, right, ARENA_JOIN(d->arena, all, folder, SPAN("/")));
+}
+
+static void allow_inherited_secrets(struct deriver *d, struct span environment)
+{
+    struct span parent = own_environment_parent(d->kv, environment);
+    if (parent.len && project_has_environment(d->kv, d->project, parent) &&
+        project_is_open_preview(d->kv, d->project, environment, d->arena))
+        allow_secrets(d, AUTH_READ, parent);
 }
 
 /* `path` is a namespace, or "NAMESPACE/SERVICE". */
@@ -70,10 +79,13 @@ static void derive_app(struct deriver *d, struct span environment)
     for (size_t i = 0; i < n; i++)
         allow_values(d, AUTH_READ, sources[i]);
     allow_secrets(d, AUTH_READ, environment);
-    struct span name_space = project_service_namespace(d->project, environment, d->arena);
-    if (name_space.len)
-        allow_instances(d, AUTH_READ, name_space);
-    allow_services(d, AUTH_READ_WRITE, name_space);
+    allow_inherited_secrets(d, environment);
+    struct project_names lookups =
+        project_lookup_namespaces(d->kv, d->project, environment, d->arena);
+    for (size_t i = 0; i < lookups.n; i++)
+        allow_instances(d, AUTH_READ, lookups.items[i]);
+    allow_services(d, AUTH_READ_WRITE,
+                   project_service_namespace(d->kv, d->project, environment, d->arena));
 }
 
 static void derive_environment(struct deriver *d, enum project_role_kind kind,
@@ -89,8 +101,13 @@ static void derive_environment(struct deriver *d, enum project_role_kind kind,
         allow_verb(d, kind == PROJECT_CI ? KEYS_PUBLISH : KEYS_PROPOSE, e->name);
     if (kind == PROJECT_DEVELOPER && writes && e->listed)
         allow_secrets(d, AUTH_READ_WRITE, e->name);
+    /* The CI key can make a key for a preview, so it has that key's secrets. */
+    if (kind == PROJECT_CI && writes && e->own && own_environment_is_preview(e->own)) {
+        allow_secrets(d, AUTH_READ_WRITE, e->name);
+        allow_inherited_secrets(d, e->name);
+    }
     if (kind != PROJECT_CI)
-        allow_services(d, right, project_service_namespace(d->project, e->name, d->arena));
+        allow_services(d, right, project_service_namespace(d->kv, d->project, e->name, d->arena));
 }
 
 static void derive_team(struct deriver *d, enum project_role_kind kind)
@@ -118,7 +135,7 @@ static struct auth_permissions derive(const struct kv *kv, bool has_0_5, struct 
     struct project_role role;
     struct project p;
     if (!project_role_parse(name, &role) || !project_load(kv, role.project, arena, &p) ||
-        (role.kind == PROJECT_APP && !project_has(p.environments, role.environment)))
+        (role.kind == PROJECT_APP && !project_has_environment(kv, &p, role.environment)))
         return (struct auth_permissions){ NULL, 0 };
     if (role.kind == PROJECT_AUDITOR && !(has_0_5 && p.has_auditor))
         return (struct auth_permissions){ NULL, 0 };
@@ -132,6 +149,8 @@ static struct auth_permissions derive(const struct kv *kv, bool has_0_5, struct 
     share_derive(&d, role.kind);
     derive_allow_key(&d, AUTH_READ, project_record_key(p.name, arena));
     derive_allow_prefix(&d, AUTH_READ, keys_prefix(KEYS_ENV));
+    if (has_0_5)
+        derive_allow_prefix(&d, AUTH_READ, own_environments_prefix(p.name, arena));
     struct auth_permission *items = ARENA_ARRAY(arena, struct auth_permission, d.list.n);
     struct auth_permissions out = { items, d.list.n };
     memcpy(items, d.list.items, d.list.n * sizeof(*items));

@@ -5,6 +5,7 @@
 #include "core/account/account.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
+#include "core/project/own.h"
 #include "core/project/review.h"
 #include "core/project/share.h"
 #include "core/secret/secret.h"
@@ -82,8 +83,8 @@ static const char *find_stranded_key(const struct kv *kv, const struct auth *aut
     size_t n;
     const struct project_key *keys = project_list_keys(kv, auth, project, arena, &n);
     for (const struct project_key *k = keys; k < keys + n; k++)
-        if (!after ||
-            (k->role.kind >= PROJECT_APP && !project_has(after->environments, k->role.environment)))
+        if (!after || (k->role.kind >= PROJECT_APP &&
+                       !project_has_environment(kv, after, k->role.environment)))
             return arena_format(arena,
                                 "the key %.*s would stop working; remove it first with confman "
                                 "project key remove %.*s %.*s",
@@ -150,7 +151,7 @@ const char *project_describe_loss(const struct kv *kv, const struct project *aft
     buf_open(&b, arena->alloc);
     for (const struct project_environment *e = was.items; e < was.items + was.n; e++) {
         const char *loss = NULL;
-        if (e->listed && !project_has(after->environments, e->name))
+        if (e->listed && !project_has_environment(kv, after, e->name))
             loss = "leaves the project, so its members lose access there";
         else if (e->listed && e->reviewed && !is_reviewed(is, e->name))
             loss = "loses its review, so developers can change it and reveal its secrets";
@@ -164,7 +165,7 @@ const char *project_describe_loss(const struct kv *kv, const struct project *aft
 /* ---- transactions ---- */
 
 /* The record, the guard, the namespace and the environments. */
-enum { OPS_MAX = 3 + PROJECT_ENVIRONMENTS_MAX, COMPARES_MAX = 6 };
+enum { OPS_MAX = 3 + PROJECT_ENVIRONMENTS_MAX, COMPARES_MAX = 7 };
 
 struct builder {
     const struct kv *kv;
@@ -202,6 +203,7 @@ static struct builder begin(const struct kv *kv, struct span project, struct are
                          0 };
     require_unchanged(&b, project_record_key(project, arena));
     require_no_put(&b, accounts_prefix(project, arena));
+    require_no_put(&b, own_environments_prefix(project, arena));
     return b;
 }
 
@@ -291,6 +293,8 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
         out->detail = find_stranded_key(kv, auth, p->name, p, arena);
     if (!out->detail)
         out->detail = project_git_key_error(kv, auth, p, arena);
+    if (!out->detail)
+        out->detail = project_find_own_conflict(kv, p->name, p, arena);
     if (out->detail)
         return ERR_PROJECT_CONFLICT;
     struct builder b = begin(kv, p->name, arena);
@@ -319,6 +323,8 @@ enum err project_plan_delete(const struct kv *kv, const struct auth *auth, struc
     delete_if_there(&b, project_guard_key(name, arena));
     *out = (struct project_plan){ .txn = finish(&b),
                                   .detail = find_stranded_key(kv, auth, name, NULL, arena) };
+    if (!out->detail)
+        out->detail = project_find_own_conflict(kv, name, NULL, arena);
     shares_end_all(kv, name, &out->txn, arena);
     return out->detail ? ERR_PROJECT_CONFLICT : ERR_OK;
 }

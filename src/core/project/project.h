@@ -19,7 +19,7 @@
 #pragma once
 #include "base/arena.h"
 #include "core/auth/auth.h"
-#include "core/env/env.h"
+#include "core/env/own.h"
 #include "core/kv/kv.h"
 
 struct jdoc;
@@ -98,9 +98,10 @@ struct project_environment {
     /* True for the environments of the field `review`, their ancestors and descendants, and
      * "default", from which Spring's clients read in every environment. */
     bool reviewed;
+    const struct own_environment *own; /* NULL for a shared one; an own one counts as listed */
 };
 struct project_scope {
-    const struct project_environment *items; /* the listed ones first, in the record's order */
+    const struct project_environment *items; /* the record's first, in its order; own ones last */
     size_t n;
 };
 /* Returns the environments that the project's roles reach. */
@@ -108,13 +109,35 @@ struct project_scope project_scope(const struct kv *kv, const struct project *p,
                                    struct arena *arena);
 /* Returns NULL if the project's roles do not reach the environment. */
 const struct project_environment *project_scope_find(struct project_scope scope, struct span name);
+/* The same as a search in project_scope, but it reads no other own environment. */
+bool project_find_environment(const struct kv *kv, const struct project *p, struct span name,
+                              struct arena *arena, struct project_environment *out);
+/* True for the environments of the record, and for the project's own. */
+bool project_has_environment(const struct kv *kv, const struct project *p, struct span name);
+/* Returns the full names of those. */
+struct project_names project_environment_names(const struct kv *kv, const struct project *p,
+                                               struct arena *arena);
+/* Returns the environment that has this folder of secrets, or an empty span. */
+struct span project_folder_environment(const struct kv *kv, const struct project *p,
+                                       struct span folder, struct arena *arena);
+/* Returns the folder in which an environment reads the secrets that another project shares. It is
+ * empty for a permanent own environment, and for a preview of one. */
+struct span project_shared_folder(const struct kv *kv, struct span environment,
+                                  struct arena *arena);
 /* Fills `out` with the environment and its ancestors, and then "default" unless that is among
  * them. Returns their number. */
 size_t project_sources(const struct kv *kv, struct span environment, struct arena *arena,
                        struct span out[ENVIRONMENT_LEVELS_MAX + 1]);
 /* Returns the namespace of the environment's service instances, or an empty span if it has none. */
-struct span project_service_namespace(const struct project *p, struct span environment,
-                                      struct arena *arena);
+struct span project_service_namespace(const struct kv *kv, const struct project *p,
+                                      struct span environment, struct arena *arena);
+/* Returns the namespaces in which the environment looks for a service, nearest first. An own
+ * environment also looks in those of its ancestors, up to the first shared one. */
+struct project_names project_lookup_namespaces(const struct kv *kv, const struct project *p,
+                                               struct span environment, struct arena *arena);
+/* True if developers and the CI key can manage the environment and its keys. */
+bool project_is_open_preview(const struct kv *kv, const struct project *p, struct span environment,
+                             struct arena *arena);
 
 /* ---- roles and keys (role.c) ---- */
 

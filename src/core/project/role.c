@@ -40,7 +40,7 @@ bool project_owns_role(const struct kv *kv, struct span name, struct arena *aren
     struct project p;
     return project_role_parse(name, &role) && project_load(kv, role.project, arena, &p) &&
            (role.kind != PROJECT_AUDITOR || p.has_auditor) &&
-           (role.kind != PROJECT_APP || project_has(p.environments, role.environment));
+           (role.kind != PROJECT_APP || project_has_environment(kv, &p, role.environment));
 }
 
 struct project_names project_roles(const struct project *p, struct arena *arena)

@@ -237,9 +237,10 @@ static struct project_names find_revealed(struct deriver *d, size_t n_own, struc
 static void allow_lookups(struct deriver *d)
 {
     static const enum keys_prefix_id kinds[] = { KEYS_SERVICE, KEYS_HEALTH, KEYS_MAINTENANCE };
-    const struct project_names *listed = &d->project->environments;
-    for (size_t i = 0; i < listed->n; i++) {
-        struct span name_space = project_service_namespace(d->project, listed->items[i], d->arena);
+    struct project_names listed = project_environment_names(d->kv, d->project, d->arena);
+    for (size_t i = 0; i < listed.n; i++) {
+        struct span name_space =
+            project_service_namespace(d->kv, d->project, listed.items[i], d->arena);
         for (size_t k = 0; name_space.len && k < sizeof(kinds) / sizeof(*kinds); k++)
             derive_allow_prefix(d, AUTH_READ, derive_folder(d, kinds[k], name_space));
     }

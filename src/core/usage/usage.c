@@ -217,8 +217,7 @@ static struct span flag_key(struct usage_table *t, struct span environment, stru
 
 static struct span parent_of(struct usage_table *t, const struct kv *kv, struct span environment)
 {
-    const struct kv_version *v = kv_get(kv, environment_record_key(&t->scratch, environment), 0);
-    return v ? environment_parse_parent(kv_value(v), &t->scratch) : SPAN_NONE;
+    return environment_load_parent(kv, environment, &t->scratch);
 }
 
 /* Looks for the flag from `environment` upwards. Returns NULL also if the search does not pass
@@ -279,7 +278,8 @@ void usage_follow(struct usage_table *t, const struct kv *kv, const struct kv_ch
     bool deleted = false;
     for (size_t i = 0; t->n && i < n; i++) {
         struct span key = kv_key(changes[i].now), flags = keys_prefix(KEYS_FLAG);
-        if (span_starts(key, keys_prefix(KEYS_ENV))) {
+        if (span_starts(key, keys_prefix(KEYS_ENV)) ||
+            (changes[i].now->tombstone && span_starts(key, keys_prefix(KEYS_ENV_OWN)))) {
             usage_sweep(t, kv);
             return;
         }

@@ -2,6 +2,7 @@
  * action in every API, and the route refines it where the keys cannot tell. */
 #include "core/config/change/segments.h"
 #include "node/audit/action.h"
+#include "api/rest/access/own_environment.h"
 #include "api/rest/access/project.h"
 #include "api/rest/access/share.h"
 #include "api/rest/change/rollout.h"
@@ -28,13 +29,21 @@ static const struct kind {
     enum keys_prefix_id keys;
     enum naming naming;
 } kinds[] = {
-    { "config", KEYS_CONFIG, IN_ENVIRONMENT }, { "flag", KEYS_FLAG, IN_ENVIRONMENT },
-    { "secret", KEYS_SECRET, IN_NAMESPACE },   { "schema", KEYS_SCHEMA, IN_PROJECT },
-    { "instance", KEYS_SERVICE, PLAIN },       { "flag_rules", KEYS_FLAGSET, PLAIN },
-    { "environment", KEYS_ENV, PLAIN },        { "guard", KEYS_GUARD, PLAIN },
-    { "account", KEYS_ACCOUNT, PLAIN },        { "consul_key", KEYS_KV, PLAIN },
-    { "policy", KEYS_POLICY, PLAIN },          { "transit_key", KEYS_TRANSIT, PLAIN },
-    { "directory", KEYS_DIRECTORY, PLAIN },    { "user", KEYS_DISABLED, PLAIN },
+    { "config", KEYS_CONFIG, IN_ENVIRONMENT },
+    { "flag", KEYS_FLAG, IN_ENVIRONMENT },
+    { "secret", KEYS_SECRET, IN_NAMESPACE },
+    { "schema", KEYS_SCHEMA, IN_PROJECT },
+    { "instance", KEYS_SERVICE, PLAIN },
+    { "flag_rules", KEYS_FLAGSET, PLAIN },
+    { "environment", KEYS_ENV, PLAIN },
+    { "guard", KEYS_GUARD, PLAIN },
+    { "account", KEYS_ACCOUNT, PLAIN },
+    { "consul_key", KEYS_KV, PLAIN },
+    { "policy", KEYS_POLICY, PLAIN },
+    { "transit_key", KEYS_TRANSIT, PLAIN },
+    { "environment", KEYS_ENV_OWN, IN_PROJECT },
+    { "directory", KEYS_DIRECTORY, PLAIN },
+    { "user", KEYS_DISABLED, PLAIN },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
@@ -347,6 +356,15 @@ static const char *vault_login_action(struct action *a, const struct call *call,
     return call && call->caller.exchanged ? "session.update" : NULL;
 }
 
+static const char *environment_action(struct action *a, const struct rest_call *rest)
+{
+    const struct own_environment_request *r = rest->own_environment;
+    a->object = r->name.len ? r->name : SPAN("personal");
+    a->project = r->project;
+    a->names_project = true;
+    return rest->deletes ? "environment.delete" : "environment.set";
+}
+
 /* Returns the action that a route stands for, or NULL if the keys decide. */
 static const char *route_action(struct action *a, const struct call *call, bool proposed)
 {
@@ -356,6 +374,8 @@ static const char *route_action(struct action *a, const struct call *call, bool 
         return project_action(a, rest->project);
     if (route == ROUTE_PROJECT_SHARES && rest->share && rest->share->share.name.len)
         return share_action(a, rest);
+    if (route == ROUTE_PROJECT_ENVIRONMENTS && rest->own_environment)
+        return environment_action(a, rest);
     if (route >= ROUTE_DATABASES && route <= ROUTE_ROTATION && rest->database)
         return database_action(a, rest->database, proposed);
     if (rest && rest->secret)

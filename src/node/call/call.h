@@ -120,6 +120,8 @@ struct call {
     const char *refusal;         /* in the arena: why a raw write is refused, or NULL */
     struct caller caller;
     struct slow_trace slow;
+    /* In the arena: X-Confman-Project, and X-Confman-Environment if both are given. */
+    struct span selected_project, selected_environment;
     struct span request_id; /* In the arena. Read it with call_request_id. */
 };
 

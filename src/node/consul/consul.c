@@ -715,9 +715,12 @@ static bool adopt_agent_node(struct consul_query *q)
  * `confman agent`, which would not find a service again that was registered elsewhere. */
 static void choose_namespace(struct consul_query *q)
 {
+    bool looks_up = q->call.op == CONSUL_CATALOG_SERVICE || q->call.op == CONSUL_HEALTH_SERVICE;
     if (!q->call.names_namespace && q->call.kind != CONSUL_KEYS &&
         q->call.kind != CONSUL_PREPARED && !q->agent_node.len)
-        q->call.name_space = registry_default_namespace(q->owner);
+        q->call.name_space =
+            arena_copy(&q->owner->arena,
+                       registry_lookup_namespace(q->owner, looks_up ? q->call.name : SPAN_NONE));
 }
 
 static void decode(struct call *call)

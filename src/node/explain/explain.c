@@ -33,15 +33,18 @@ static void explain_account(struct can_i_evaluation *x)
     };
 }
 
-static bool owns_service(const struct project *p, const struct can_i_query *q, struct arena *arena)
+static bool owns_service(const struct kv *kv, const struct project *p, const struct can_i_query *q,
+                         struct arena *arena)
 {
-    for (size_t i = 0; i < p->environments.n; i++)
-        if (span_equal(project_service_namespace(p, p->environments.items[i], arena), q->scope))
+    struct project_names all = project_environment_names(kv, p, arena);
+    for (size_t i = 0; i < all.n; i++)
+        if (span_equal(project_service_namespace(kv, p, all.items[i], arena), q->scope))
             return project_has(p->services, q->resource);
     return false;
 }
 
-static bool owns(const struct project *p, const struct can_i_query *q, struct arena *arena)
+static bool owns(const struct kv *kv, const struct project *p, const struct can_i_query *q,
+                 struct arena *arena)
 {
     /* The verb admin on a flag is about the rules that all projects share. */
     if (q->kind == CAN_I_CONFIG || (q->kind == CAN_I_FLAG && !span_is(q->verb, "admin")))
@@ -49,7 +52,7 @@ static bool owns(const struct project *p, const struct can_i_query *q, struct ar
     if (q->kind == CAN_I_SECRET)
         return span_equal(q->scope, p->name);
     if (q->kind == CAN_I_SERVICE)
-        return owns_service(p, q, arena);
+        return owns_service(kv, p, q, arena);
     return q->kind == CAN_I_PROJECT && span_equal(q->resource, p->name);
 }
 
@@ -71,7 +74,7 @@ bool explain_caller_may_ask(const struct call_request *request, enum project_rol
             (role.kind >= least || role.kind == PROJECT_AUDITOR) &&
             project_owns_role(n->machine.kv, roles.items[i], &n->turn) &&
             role.kind <= PROJECT_OWNER && project_load(n->machine.kv, role.project, &n->turn, &p) &&
-            owns(&p, request->call->rest->can_i, &n->turn))
+            owns(n->machine.kv, &p, request->call->rest->can_i, &n->turn))
             return true;
     return false;
 }

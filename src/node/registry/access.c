@@ -10,11 +10,36 @@ struct span registry_default_namespace(struct call *call)
     struct arena *turn = &call->node->turn;
     struct project_role key;
     struct project p;
-    if (!call_application_key(call, &key) ||
+    if (!call_selected_project(call, &key) ||
         !project_load(call->node->machine.kv, key.project, turn, &p))
         return SPAN(CATALOG_NS);
-    struct span ns = project_service_namespace(&p, key.environment, turn);
+    struct span ns = project_service_namespace(call->node->machine.kv, &p, key.environment, turn);
     return ns.len ? arena_copy(&call->arena, ns) : SPAN(CATALOG_NS);
+}
+
+bool registry_lookups_inherit(const struct call *call)
+{
+    struct project_role key;
+    return call_selected_project(call, &key) &&
+           own_environment_exists(call->node->machine.kv, key.environment);
+}
+
+struct span registry_lookup_namespace(struct call *call, struct span service)
+{
+    const struct kv *kv = call->node->machine.kv;
+    struct arena *turn = &call->node->turn;
+    struct project_role key;
+    struct project p;
+    if (!service.len || !registry_lookups_inherit(call) || !call_selected_project(call, &key) ||
+        !project_load(kv, key.project, turn, &p))
+        return registry_default_namespace(call);
+    struct project_names all = project_lookup_namespaces(kv, &p, key.environment, turn);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
+    for (size_t i = 0; i < all.n; i++)
+        if (i + 1 == all.n || (c && catalog_find_service(c, catalog_escape_name(all.items[i], turn),
+                                                         catalog_escape_name(service, turn))))
+            return all.items[i];
+    return registry_default_namespace(call);
 }
 
 bool registry_caller_is_in_project(struct call *call)

@@ -53,6 +53,11 @@ void registry_resend_service_to_subscribers(struct node *n, struct span ns, stru
 /* Returns the namespace of a request that names none: that of its environment for a project's
  * application key, and "default" for everyone else. It is valid as long as the call. */
 struct span registry_default_namespace(struct call *call);
+/* The same for a lookup. In a project's own environment, it is that of the nearest ancestor in
+ * which the service has instances. It is valid for this loop iteration. */
+struct span registry_lookup_namespace(struct call *call, struct span service);
+/* True if the caller is in an own environment, so that the result depends on the instances. */
+bool registry_lookups_inherit(const struct call *call);
 /* True if the caller has a role in some project. */
 bool registry_caller_is_in_project(struct call *call);
 /* Returns the key range of all instances of a service. ns and service must be escaped as in

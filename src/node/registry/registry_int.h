@@ -40,6 +40,8 @@ struct service_feeds {
     /* The subscribers that wait for the full state of their service, oldest first. */
     struct push_feed *first_behind, *last_behind;
     size_t n_behind;
+    struct push_feed *inheriting; /* the subscribers whose namespace depends on the instances */
+    bool reroutes;                /* True if one of them may have to change its namespace. */
     /* How many of the waiting subscribers the current pass has yet to visit. */
     size_t unexamined;
     struct loop_timer retry; /* starts the next pass over the waiting subscribers */

@@ -33,6 +33,7 @@ struct push_feed {
      * one client stream. */
     struct push_feed *next, *prev, *sibling;
     struct push_feed *next_behind, *prev_behind;
+    struct push_feed *next_inheriting, **inheriting_from; /* see service_feeds.inheriting */
     int64_t id;
     bool behind;
 };
@@ -239,9 +240,13 @@ static void continue_pass(struct node *n)
     } while (all->unexamined && all->first_behind && loop_clock_us() < until_us);
 }
 
+static void reroute(struct node *n);
+
 bool service_feeds_send_updates_step(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
+    if (all->reroutes)
+        reroute(n);
     if ((!all->due && !all->first_behind && !all->encoded) || !registry_get_catalog_if_ready(n))
         return false;
     if (all->due)
@@ -295,12 +300,15 @@ void service_feeds_mark_dirty(struct node *n, const struct catalog *c)
             set_due(feeds_of(n), f);
         if (all)
             set_due(feeds_of(n), all);
+        /* Only the namespaces of own environments, whose names have a dot, are ever skipped. */
+        feeds_of(n)->reroutes |= feeds_of(n)->inheriting && span_contains(touched[i].ns, SPAN("."));
     }
 }
 
 void service_feeds_mark_all_dirty(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
+    feeds_of(n)->reroutes = feeds_of(n)->inheriting != NULL;
     for (size_t i = 0; i < m->cap; i++)
         for (struct feed *f = m->slots[i].value; f; f = f->alike)
             set_due(feeds_of(n), f);
@@ -384,11 +392,40 @@ static bool permitted(struct push_stream *s, int64_t id, struct span ns, struct 
     return false;
 }
 
+static void join(struct push_feed *u, struct feed *f)
+{
+    u->of = f;
+    u->prev = NULL;
+    u->next = f->first;
+    if (f->first)
+        f->first->prev = u;
+    f->first = u;
+}
+
+static void leave(struct node *n, struct push_feed *u)
+{
+    CHECK((u->prev ? u->prev->next : u->of->first) == u);
+    *(u->prev ? &u->prev->next : &u->of->first) = u->next;
+    if (u->next)
+        u->next->prev = u->prev;
+    if (!u->of->first)
+        feed_close(n, u->of);
+}
+
+static void mark_inheriting(struct service_feeds *all, struct push_feed *u)
+{
+    u->next_inheriting = all->inheriting;
+    if (all->inheriting)
+        all->inheriting->inheriting_from = &u->next_inheriting;
+    u->inheriting_from = &all->inheriting;
+    all->inheriting = u;
+}
+
 static void subscribe(struct push_stream *s, const struct push_message *message)
 {
     struct node *n = s->call->node;
     struct push_message complete = *message, *m = &complete;
-    m->ns = m->ns.len ? m->ns : registry_default_namespace(s->call);
+    m->ns = m->ns.len ? m->ns : registry_lookup_namespace(s->call, m->service);
     if (!permitted(s, m->id, catalog_escape_name(m->ns, &n->turn),
                    catalog_escape_name(m->service, &n->turn)))
         return;
@@ -398,12 +435,10 @@ static void subscribe(struct push_stream *s, const struct push_message *message)
     }
     struct push_feed *u = mem_zero(&n->alloc, sizeof(*u));
     struct feed *f = feed_of(n, m);
-    *u = (struct push_feed){
-        .of = f, .stream = s, .next = f->first, .sibling = s->feeds, .id = m->id
-    };
-    if (f->first)
-        f->first->prev = u;
-    f->first = u;
+    *u = (struct push_feed){ .stream = s, .sibling = s->feeds, .id = m->id };
+    join(u, f);
+    if (!message->ns.len && m->service.len && registry_lookups_inherit(s->call))
+        mark_inheriting(feeds_of(n), u);
     s->feeds = u;
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
@@ -420,18 +455,39 @@ static void drop_subscription(struct push_feed *u)
     struct node *n = s->call->node;
     struct push_feed **at = &s->feeds;
     CHECK(s->n > 0);
-    CHECK((u->prev ? u->prev->next : u->of->first) == u);
     while (*at != u)
         at = &(*at)->sibling;
     *at = u->sibling;
     unmark_behind(n, u);
-    *(u->prev ? &u->prev->next : &u->of->first) = u->next;
-    if (u->next)
-        u->next->prev = u->prev;
-    if (!u->of->first)
-        feed_close(n, u->of);
+    leave(n, u);
+    if (u->inheriting_from)
+        *u->inheriting_from = u->next_inheriting;
+    if (u->next_inheriting)
+        u->next_inheriting->inheriting_from = u->inheriting_from;
     s->n--;
     mem_free(&n->alloc, u, sizeof(*u));
+}
+
+/* Moves the subscribers in own environments to the namespace that now has their service. */
+static void reroute(struct node *n)
+{
+    feeds_of(n)->reroutes = false;
+    for (struct push_feed *u = feeds_of(n)->inheriting, *next; u; u = next) {
+        next = u->next_inheriting;
+        struct push_message m = { .service = u->of->topic.service };
+        m.ns = registry_lookup_namespace(u->stream->call, m.service);
+        if (span_equal(m.ns, u->of->topic.ns))
+            continue;
+        if (!permitted(u->stream, u->id, catalog_escape_name(m.ns, &n->turn), u->of->service)) {
+            drop_subscription(u);
+            continue;
+        }
+        struct feed *f = feed_of(n, &m);
+        leave(n, u);
+        join(u, f);
+        fall_behind(n, u);
+        begin_pass(n);
+    }
 }
 
 static struct push_feed *find(const struct push_stream *s, int64_t id)

@@ -267,7 +267,8 @@ void services_handle_rest(struct call *call)
     struct service_request *s = call->rest->service;
     struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
     if (!s->names_ns)
-        s->ns = registry_default_namespace(call);
+        s->ns = arena_copy(&call->arena, registry_lookup_namespace(
+                                             call, s->verb > SERVICE_NAMES ? s->name : SPAN_NONE));
     const char *why = s->verb == SERVICE_REGISTER ? complete_registration(call, s) : NULL;
     if (why) {
         call_refuse_http(call, ERR_BAD_REQUEST, why);

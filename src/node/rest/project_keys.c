@@ -1,5 +1,7 @@
 /* Creates, rotates and removes the keys of a project. */
 #include "base/format.h"
+#include "core/config/secret_refs.h"
+#include "core/project/own.h"
 #include "node/rest/projects_int.h"
 
 static bool has_expired(const struct account *a, int64_t now_ms)
@@ -59,12 +61,12 @@ static bool remove_expired_key(struct project_call *c)
 static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, struct account *a,
                              bool has_account)
 {
-    const struct project_request *asked = c->asked;
+    struct project_request *asked = c->asked;
     size_t n;
     if (asked->role.kind == PROJECT_PUBLIC && !machine_supports(c->machine, FEATURE_0_5))
         return ERR_LEVEL;
     if (asked->role.kind != PROJECT_CI &&
-        !project_has(c->change.project.environments, asked->role.environment))
+        !project_has_environment(c->machine->kv, &c->change.project, asked->role.environment))
         return project_call_fail(c, ERR_PROJECT_INVALID,
                                  arena_format(c->arena,
                                               "%.*s is not one of the project's environments",
@@ -87,6 +89,9 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, str
         a->origins = asked->origins;
         return ERR_OK;
     }
+    if (asked->role.kind == PROJECT_APP)
+        asked->missing_secrets = secret_refs_list_missing(c->machine->kv, asked->name,
+                                                          asked->role.environment, c->arena);
     struct span *role = ARENA_NEW(c->arena, struct span);
     *role = project_role_name(asked->role, c->arena);
     goal->roles = role;
@@ -117,6 +122,25 @@ static enum err find_key(struct project_call *c, struct span user, struct accoun
     for (size_t i = 0; i < a->origins.n; i++)
         c->asked->origins.items[i] = arena_copy(c->arena, a->origins.items[i]);
     return ERR_OK;
+}
+
+bool project_key_is_of_preview(struct project_call *c)
+{
+    struct project_request *asked = c->asked;
+    const struct machine *m = c->machine;
+    struct project_role key = asked->role;
+    struct account a;
+    int64_t revision;
+    if (asked->verb == PROJECT_KEY_ADD)
+        key.environment = asked->role.environment =
+            own_environment_resolve(m->kv, asked->name, c->request.user, key.environment, c->arena);
+    else if (account_load(c->request.call->node, asked->account.name, &a, &revision) != ERR_OK)
+        return false;
+    else if (account_is_public(&a))
+        key = (struct project_role){ asked->name, PROJECT_PUBLIC, a.public_environment };
+    else if (!project_key_of(m->auth, account_user(asked->account.name, c->arena), &key))
+        return false;
+    return project_may_manage_key(m->kv, m->auth, c->request.user, key, c->arena);
 }
 
 enum err project_change_key(struct project_call *c)

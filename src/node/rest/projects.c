@@ -168,6 +168,8 @@ static enum err describe(struct call_request *request)
     bool manages = asked->verb >= PROJECT_MEMBER_SET &&
                    project_role_of(c->machine->auth, request->user, asked->name, &role) &&
                    role.kind == PROJECT_OWNER;
+    if (asked->verb >= PROJECT_KEY_ADD && asked->verb <= PROJECT_KEY_REMOVE)
+        manages |= project_key_is_of_preview(c);
     c->resource.verb = asked->verb == PROJECT_GET               ? CALL_READ
                        : asked->verb == PROJECT_LIST || manages ? CALL_USER
                                                                 : CALL_ADMIN;

@@ -33,6 +33,9 @@ enum err project_change_member(struct project_call *c) MUST_CHECK;
 /* ---- project_keys.c ---- */
 
 enum err project_change_key(struct project_call *c) MUST_CHECK;
+/* True if the key is for a preview whose keys the caller may manage. It also gives a new key the
+ * full name of its environment. */
+bool project_key_is_of_preview(struct project_call *c);
 
 /* ---- project_review.c ---- */
 

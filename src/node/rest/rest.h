@@ -14,6 +14,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply);
 /* Projects, and their members and keys. */
 void projects_handle_rest(struct call *call);
 void shares_handle_rest(struct call *call);
+void own_environments_handle_rest(struct call *call);
 void apply_handle_rest(struct call *call);
 void directories_handle_rest(struct call *call);
 
@@ -29,7 +30,8 @@ extern const struct subsystem flag_usage_subsystem;
 void flag_usage_handle_report(struct call *call);
 void flag_usage_on_list_reply(struct call *call, const struct reply *reply);
 
-extern const struct subsystem figures_subsystem; /* the web UI's time series */
+extern const struct subsystem own_environments_subsystem; /* removes those that expire */
+extern const struct subsystem figures_subsystem;          /* the web UI's time series */
 void time_series_handle_rest(struct call *call);
 
 extern const struct subsystem timeline_subsystem; /* the history of changes */

@@ -14,7 +14,7 @@ const char *secrets_path_error(struct node *n, struct span name_space, struct sp
     struct buf b;
     struct span rest = path, folder = span_cut(&rest, '/');
     if (!project_load(n->machine.kv, name_space, &n->turn, &p) ||
-        (rest.len && project_has(p.environments, folder)))
+        (rest.len && project_folder_environment(n->machine.kv, &p, folder, &n->turn).len))
         return NULL;
     buf_open(&b, &n->alloc);
     buf_format(&b, "a secret of project %.*s belongs to an environment: start its path with ",

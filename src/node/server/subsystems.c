@@ -104,6 +104,7 @@ static const struct subsystem *const subsystems[] = {
     &large_subsystem,
     &timeline_subsystem,
     &figures_subsystem,
+    &own_environments_subsystem,
     &flag_usage_subsystem,
     &resolver_subsystem,
     &registry_subsystem,

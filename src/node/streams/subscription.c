@@ -551,7 +551,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 static void subscribe_by_message(struct push_stream *s, struct push_message m)
 {
     struct project_role key;
-    if (call_application_key(s->call, &key))
+    m.environment = call_expand_environment(s->call, m.environment, &s->call->node->turn);
+    if (call_selected_project(s->call, &key))
         rest_key_complete_subscription(&key, &m, &s->call->node->turn);
     if (admit_subscription(s, m.id) && is_within_rate_limit(s, &m))
         subscribe(s, &m);
@@ -771,7 +772,7 @@ static void start_stream(struct call *call)
     }
     struct span missing = s->labels.len ? labels_from_registry(s) : SPAN_NONE;
     struct project_role key;
-    struct span project = call_application_key(call, &key) ? key.project : SPAN_NONE;
+    struct span project = call_selected_project(call, &key) ? key.project : SPAN_NONE;
     push_encode_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
                         n->params.websocket_ping_interval_ms, missing, project, &place, b);
     push_send_message(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);

@@ -34,6 +34,7 @@ struct project_request {
     /* Set by the node: the users whom a change of a member concerns, with their roles before it. */
     struct project_member *former;
     size_t n_former;
+    struct project_names missing_secrets; /* in the environment of a new key */
 };
 
 /* What a response is built from. */

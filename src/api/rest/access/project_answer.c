@@ -2,6 +2,8 @@
 #include "api/rest/access/project.h"
 #include "api/rest/rest_int.h"
 #include "core/config/restore/emergency.h"
+#include "base/format.h"
+#include "core/config/secret_refs.h"
 
 static void write_role(struct jsonw *w, const struct project_role *role)
 {
@@ -31,7 +33,8 @@ static void write_project(struct jsonw *w, const struct project_view *view, cons
     jsonw_array_end(w);
     jsonw_put_object(w, "service_namespaces");
     for (size_t i = 0; i < p->environments.n; i++) {
-        struct span name_space = project_service_namespace(p, p->environments.items[i], arena);
+        struct span name_space =
+            project_service_namespace(view->kv, p, p->environments.items[i], arena);
         if (!name_space.len)
             continue;
         jsonw_key(w, p->environments.items[i]);
@@ -182,6 +185,19 @@ static void write_adoption(struct jsonw *w, const struct project_change *change,
     jsonw_put_texts(w, "other_roles", a->roles.items, a->roles.n);
 }
 
+static void write_missing_secrets(struct jsonw *w, const struct kv *kv, const struct project *p,
+                                  struct arena *arena)
+{
+    jsonw_put_array(w, "missing_secrets");
+    for (const struct span *e = p->environments.items;
+         e < p->environments.items + p->environments.n; e++) {
+        struct project_names missing = secret_refs_list_missing(kv, p->name, *e, arena);
+        for (size_t i = 0; i < missing.n; i++)
+            jsonw_text(w, ARENA_JOIN(arena, *e, SPAN("/"), missing.items[i]));
+    }
+    jsonw_array_end(w);
+}
+
 void project_answer_put(const struct rest_call *call, const struct project_view *view,
                         const struct project_change *change, struct arena *arena,
                         struct http_answer *out)
@@ -191,6 +207,7 @@ void project_answer_put(const struct rest_call *call, const struct project_view 
     jsonw_put_bool_if_set(w, "dry_run", call->dry_run);
     write_project(w, view, &change->project, arena);
     jsonw_put_texts(w, "created_environments", created->items, created->n);
+    write_missing_secrets(w, view->kv, &change->project, arena);
     jsonw_put_string_if_set(w, "warning", change->warning);
     if (change->creates)
         write_adoption(w, change, call->project->user);
@@ -250,6 +267,8 @@ void project_answer_done(const struct project_view *view, const struct project_r
         if (r->verb != PROJECT_KEY_SET)
             jsonw_put_string(w, "key", r->account.key);
         jsonw_put_number_if_set(w, "expires_at_ms", r->account.expires_ms);
+        if (r->missing_secrets.n)
+            jsonw_put_texts(w, "missing_secrets", r->missing_secrets.items, r->missing_secrets.n);
     } else {
         jsonw_put_bool(w, "deleted", true);
     }

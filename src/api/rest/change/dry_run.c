@@ -44,17 +44,11 @@ static void sides_write(struct jsonw *w, const struct rest_call *call, const str
 static void heirs_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
                         struct arena *arena)
 {
-    struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
-    struct kv_range_result r;
-    all.range_end = kv_prefix_end(all.key, arena);
-    enum err e = kv_range(kv, &all, arena, &r);
-    CHECK(e == ERR_OK);
+    struct environment_names r = environment_list_heirs(kv, call->key, arena);
     jsonw_put_array(w, "inherited_by");
-    for (size_t i = 0; i < r.n; i++) {
-        struct span name = span_from(kv_key(r.items[i]), keys_prefix(KEYS_ENV).len);
-        if (environment_inherits_key(kv, name, call->environment, call->key, arena))
-            jsonw_text(w, name);
-    }
+    for (size_t i = 0; i < r.n; i++)
+        if (environment_inherits_key(kv, r.items[i], call->environment, call->key, arena))
+            jsonw_text(w, r.items[i]);
     jsonw_array_end(w);
 }
 

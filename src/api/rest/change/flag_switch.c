@@ -149,19 +149,18 @@ static void warn_of_switch_off(struct rest_call *call, const struct kv *kv, stru
                                const char *text, struct arena *arena)
 {
     enum { ENDING_MAX = 64 }; /* for the words after the names */
-    struct kv_range all = environment_key_range(arena);
-    struct kv_range_result records;
+    struct environment_names heirs = { NULL, 0 };
     struct span ancestor, name;
     struct arena scratch;
     struct buf b;
     size_t named = 0, more = 0;
-    bool known =
-        flagset_key_split(key, &ancestor, &name) && kv_range(kv, &all, arena, &records) == ERR_OK;
+    if (flagset_key_split(key, &ancestor, &name))
+        heirs = environment_list_heirs(kv, name, arena);
     buf_open(&b, arena->alloc);
     buf_text(&b, text);
     arena_open(&scratch, arena->alloc);
-    for (size_t i = 0; known && i < records.n; i++) {
-        struct span environment = span_from(kv_key(records.items[i]), all.key.len);
+    for (size_t i = 0; i < heirs.n; i++) {
+        struct span environment = heirs.items[i];
         arena_reset(&scratch);
         if (!environment_name_is_valid(environment) ||
             !stays_on(call, kv, environment, ancestor, name, &scratch))

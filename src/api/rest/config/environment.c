@@ -2,6 +2,7 @@
 #include "api/rest/rest_int.h"
 #include "api/rest/change/change.h"
 #include "api/rest/config/item.h"
+#include "core/env/own.h"
 #include "core/keys/keys.h"
 
 /* ---- requests ---- */
@@ -140,8 +141,10 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
                          enum keys_prefix_id kind, struct arena *arena)
 {
     struct span name, from = keys_prefix(kind);
-    for (int i = 0; next_environment(kv, keys_prefix(kind), &from, arena, &name); i++) {
-        if (i == LOOKED_AT_MAX)
+    for (int i = 0; next_environment(kv, keys_prefix(kind), &from, arena, &name);) {
+        if (own_environment_exists(kv, name)) /* Its project lists it. */
+            continue;
+        if (i++ == LOOKED_AT_MAX)
             return false;
         struct span key = environment_record_key(arena, name);
         if (!environment_name_is_valid(name) || kv_get(kv, key, 0) ||
@@ -194,7 +197,7 @@ void rest_build_environment_response(const struct rest_call *call, const struct 
     struct jsonw w;
     enum err e = find_outcome(call, reply);
     bool implicit =
-        e == ERR_NOT_FOUND && !call->deletes &&
+        e == ERR_NOT_FOUND && !call->deletes && !own_environment_exists(kv, call->key) &&
         (has_keys(kv, KEYS_CONFIG, call->key, arena) || has_keys(kv, KEYS_FLAG, call->key, arena));
     if (e != ERR_OK && !implicit) {
         const char *missing = call->deletes

@@ -328,8 +328,10 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         const struct kv_version *record = NULL;
         if (kv_get_from_retained_history(kv, environment_record_key(arena, a->profiles[p]),
                                          c->revision, &record) != ERR_COMPACTED)
-            undeclared = undeclared || !record ||
-                         environment_parse_record(kv_value(record), arena).spring_reads_default;
+            undeclared =
+                undeclared ||
+                (record ? environment_parse_record(kv_value(record), arena).spring_reads_default
+                        : levels == 1);
     }
     a->n_sources = a->n_required_sources = a->n_environments * a->n_applications;
     if (a->old_precedence || !undeclared ||

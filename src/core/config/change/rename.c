@@ -298,19 +298,19 @@ static bool check_rules(struct renamer *r, enum keys_prefix_id kind)
 }
 
 /* The list is found by skipping through all configs, whose writes must not repeat the plan. */
-static struct environment_names list_environments(struct change_set *c, const struct kv *kv,
-                                                  struct arena *arena)
+static struct environment_names list_environments(struct change_set *c, struct span name,
+                                                  const struct kv *kv, struct arena *arena)
 {
     c->window.is_measuring = true;
     struct environment_names all = environment_list(kv, arena);
     c->window.is_measuring = false;
-    return all;
+    return environment_add_own(kv, all, project_name_of(name), arena);
 }
 
 void draft_check_rename(struct change_set *c, struct span from, const struct kv *kv,
                         struct arena *arena)
 {
-    struct environment_names all = list_environments(c, kv, arena);
+    struct environment_names all = list_environments(c, from, kv, arena);
     size_t left = 0;
     for (size_t i = 0; i < all.n; i++)
         left += kv_get(kv, config_build_store_key(arena, all.items[i], from), 0) != NULL;
@@ -329,7 +329,7 @@ enum err change_set_plan_rename(struct change_set *c, const struct kv *kv, struc
     bool exists = false;
     if (!draft_has_release_0_5(c))
         return ERR_LEVEL;
-    r.environments = list_environments(c, kv, arena);
+    r.environments = list_environments(c, r.from, kv, arena);
     for (size_t i = 0; i < r.environments.n && !c->n_faults; i++)
         exists |= survey_environment(&r, r.environments.items[i]);
     if (!exists && !c->n_faults)

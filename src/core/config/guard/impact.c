@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/flagset/flagset.h"
+#include "core/project/project.h"
 
 static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side)
 {
@@ -41,6 +42,11 @@ static struct impact_environment *environment_of(struct impact *m, struct span n
     *e = (struct impact_environment){ .name = arena_copy(m->arena, name), .next = m->environments };
     m->environments = e;
     map_set(&m->environments_by_name, hash, e);
+    struct span parent = own_environment_parent(m->kv, name);
+    if (parent.len) {
+        e->parent[IMPACT_BEFORE] = e->parent[IMPACT_AFTER] = arena_copy(m->arena, parent);
+        return e;
+    }
     struct span key = environment_record_key(m->arena, name);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct typed_value record;
@@ -579,6 +585,23 @@ static void load_environments(struct impact *m)
         environment_of(m, span_from(kv_key(found.items[i]), records.len));
 }
 
+/* Loads the own environments of the project that owns a written key. *last is the project of the
+ * previous key. */
+static void load_own_environments(struct impact *m, struct span key, struct span *last)
+{
+    enum reference_kind kind;
+    struct span environment, name;
+    if (!link_parse_store_key(key, &kind, &environment, &name) ||
+        span_equal(project_name_of(name), *last))
+        return;
+    *last = project_name_of(name);
+    struct own_environments own = own_environments_list(m->kv, *last, &m->scratch);
+    for (size_t i = 0; i < own.n; i++)
+        environment_of(m, own.items[i].name);
+    m->has_records |= own.n > 0;
+    arena_reset(&m->scratch);
+}
+
 void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_t end_op)
 {
     CHECK(!m->values && end_op <= m->txn->n_success);
@@ -587,11 +610,13 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
     map_open(&m->environments_by_name, m->arena->alloc);
     arena_open(&m->scratch, m->arena->alloc);
     load_environments(m);
+    struct span project = SPAN_NONE;
     /* Also load the environments that the transaction itself creates. */
     for (size_t i = first_op; i < end_op; i++) {
         struct span key = written_key(&m->txn->success[i]), records = keys_prefix(KEYS_ENV);
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
+        load_own_environments(m, key, &project);
     }
     impact_add_spring_views(m);
     for (size_t i = first_op; i < end_op && !m->over; i++) {

@@ -86,7 +86,8 @@ const char *project_backup_write(struct jsonw *w, struct change_set *c, const st
 {
     const struct project_rollback *r = c->project;
     struct extraction x = { w, c, kv, arena, 0 };
-    struct environment_names all = environment_list(kv, arena);
+    struct environment_names all =
+        environment_add_own(kv, environment_list(kv, arena), r->name, arena);
     struct project_names environments = { all.items, all.n };
     size_t n;
     if (r->environment.len)

@@ -39,9 +39,9 @@ struct span *project_rollback_scopes(const struct project_rollback *r,
 
 struct span project_rollback_secrets(const struct project_rollback *r, struct arena *arena)
 {
-    return secret_store_key(
-        r->name, ARENA_JOIN(arena, r->environment, r->environment.len ? SPAN("/") : SPAN("")),
-        arena);
+    struct span folder = r->folder.len ? r->folder : r->environment;
+    return secret_store_key(r->name, ARENA_JOIN(arena, folder, folder.len ? SPAN("/") : SPAN("")),
+                            arena);
 }
 
 static void refuse(struct window *w, enum err e, const char *why)
@@ -59,11 +59,14 @@ static void find_scopes(struct window *w)
         refuse(w, ERR_PROJECT_NOT_FOUND, err_native_text(ERR_PROJECT_NOT_FOUND));
         return;
     }
+    r->folder = own_environment_shorten(w->kv, r->name, r->environment);
     struct project_scope scope = project_scope(w->kv, &p, w->arena);
     struct span *names = ARENA_ARRAY(w->arena, struct span, scope.n);
     size_t n = 0;
     for (size_t i = 0; i < scope.n; i++)
-        if (!r->environment.len || span_equal(scope.items[i].name, r->environment))
+        if (r->environment.len
+                ? span_equal(scope.items[i].name, r->environment)
+                : !scope.items[i].own || !own_environment_is_preview(scope.items[i].own))
             names[n++] = scope.items[i].name;
     if (n)
         w->c->scopes = project_rollback_scopes(r, (struct project_names){ names, n },

@@ -12,6 +12,7 @@
 #define SECRET_VERSION_LOST INT64_MAX
 
 struct project_rollback {
+    struct span folder; /* of the secrets of `environment`, once the project has been read */
     struct span name;
     struct span environment; /* empty for all environments, and the schemas */
     bool secrets;

@@ -9,6 +9,7 @@
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
 #include "node/call/rest/page.h"
+#include "api/rest/short_names.h"
 #include "node/call/rest/project_key.h"
 #include "base/check.h"
 
@@ -476,13 +477,12 @@ const struct work_ops call_http_ops = { .known = call_dispatch_rest,
                                         .replied = on_reply };
 
 /* A network thread parses a request before its caller is known, so that result is discarded if the
- * caller's key adds to the query. */
+ * caller's key or project changes the request. */
 static enum err parse_rest(struct call *call, const char **detail)
 {
     struct project_role key;
     enum err e;
-    bool is_key = call_application_key(call, &key);
-    bool completed = is_key && rest_key_complete_query(&key, &call->http, &call->arena);
+    bool completed = call_complete_request(call);
     if (call->preparsed && !call->rest && !call->waiter.dry_run && !completed) {
         call->rest = call->preparsed->rest;
         *detail = call->preparsed->detail;
@@ -491,8 +491,10 @@ static enum err parse_rest(struct call *call, const char **detail)
         call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
         e = rest_parse_request(&call->http, &call->arena, call->rest, detail);
     }
-    if (is_key && e == ERR_OK)
+    if (e == ERR_OK && call_selected_project(call, &key))
         rest_key_complete_call(&key, call->rest, &call->arena);
+    if (e == ERR_OK)
+        short_names_inherit_secret(call->node->machine.kv, call->rest, &call->arena);
     return e;
 }
 
