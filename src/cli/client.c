@@ -693,7 +693,7 @@ bool client_credential_is_invalid(const struct client *c)
     const char *user = c->uses_login && can_renew_login(c) ? o->context->user : o->user;
     /* With a password or a token file, a rejected token is not final: a later one may succeed. */
     bool refused;
-    if (credentials_token_file(o))
+    if (credentials_token_is_renewed(o))
         return false;
     if (user && !o->token)
         refused = credentials_were_refused(user, c->endpoint);
@@ -764,7 +764,7 @@ int client_log_in(struct client *c)
 {
     struct pb_authenticate_request r = { .name = SPAN_NONE };
     const struct options *o = c->options;
-    if (c->proven && !credentials_token_file(o))
+    if (c->proven && !credentials_token_is_renewed(o))
         return EXIT_DONE;
     c->proven = true;
     if (o->token) {

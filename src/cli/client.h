@@ -173,12 +173,6 @@ int delete_range(const struct options *o, const struct pb_delete_range_request *
 /* Gets the user and password that the options specify; both are empty without a user. The password
  * is read only once. Prints an error and returns EXIT_USAGE if it cannot be read. */
 int credentials_read(const struct options *o, struct span *user, struct span *password);
-/* Sets o->token to the token in this file. Prints an error and returns EXIT_USAGE on failure. */
-int credentials_use_token_file(struct options *o, const char *path);
-/* Returns the file in which o->token may be renewed, or NULL. */
-const char *credentials_token_file(const struct options *o);
-/* Returns o->token, after reading its file again if it has one. */
-const char *credentials_token(const struct options *o);
 /* These functions remember for a while that a member has refused a password, so that it is not sent
  * to that member again. A command that retries could otherwise lock its user out.
  *
@@ -201,3 +195,18 @@ bool credentials_are_basic(struct span token);
 /* Returns a server's message with the verb's options in place of query parameters, as in --force
  * for force=true. */
 const char *cli_name_options(const struct options *o, const char *text, struct arena *arena);
+
+/* ---- token_source.c ---- */
+
+/* These set o->token to the token in a file, or to the output of a shell command. They print an
+ * error and return EXIT_USAGE on failure. */
+int credentials_use_token_file(struct options *o, const char *path);
+int credentials_use_token_command(struct options *o, const char *command);
+/* Returns the file in which o->token may be renewed, or NULL. */
+const char *credentials_token_file(const struct options *o);
+/* True if credentials_token may return another token later. */
+bool credentials_token_is_renewed(const struct options *o);
+/* Returns o->token, after reading its file again, or running its command if that is due. */
+const char *credentials_token(const struct options *o);
+/* Returns the project that a JWT's audience seems to name, or an empty span. */
+struct span credentials_audience_project(const char *token);

@@ -40,16 +40,23 @@ static bool needs_password(const struct options *o)
     return !o->user || !strchr(o->user, ':');
 }
 
+static int use_token_source(struct options *o, const char *file, const char *command)
+{
+    return file      ? credentials_use_token_file(o, file)
+           : command ? credentials_use_token_command(o, command)
+                     : EXIT_DONE;
+}
+
 static int read_token_variables(struct options *o)
 {
-    const char *file = variable("CONFMAN_TOKEN_FILE");
+    const char *file = variable("CONFMAN_TOKEN_FILE"), *command = variable("CONFMAN_TOKEN_COMMAND");
     if (o->user || o->token)
         return EXIT_DONE;
     o->token = variable("CONFMAN_TOKEN");
-    if (file && (o->token || variable("CONFMAN_USER")))
+    if (!!file + !!command + (o->token || variable("CONFMAN_USER")) > 1)
         return cli_error(EXIT_USAGE, "the credentials conflict; set only one of CONFMAN_TOKEN, "
-                                     "CONFMAN_TOKEN_FILE and CONFMAN_USER");
-    return file ? credentials_use_token_file(o, file) : EXIT_DONE;
+                                     "CONFMAN_TOKEN_FILE, CONFMAN_TOKEN_COMMAND and CONFMAN_USER");
+    return use_token_source(o, file, command);
 }
 
 /* Reads credentials from environment variables. An option overrides related variables too: --user
@@ -247,7 +254,8 @@ struct typed_credentials {
 
 static struct typed_credentials list_typed(const struct options *o)
 {
-    return (struct typed_credentials){ o->user, o->password_file, o->token, o->cert };
+    return (struct typed_credentials){ o->user, o->password_file,
+                                       o->token || o->token_file || o->token_command, o->cert };
 }
 
 static bool is_command(const struct options *o, const char *names)
@@ -279,9 +287,12 @@ static void warn_of_unused_password(const struct options *o, struct typed_creden
         if (typed.user || typed.password_file)
             cli_error(EXIT_DONE, "warning: %s%s has no effect with %s%s", dashes,
                       typed.user ? "user" : "password-file", typed.token ? dashes : "",
-                      typed.token                 ? "token"
-                      : credentials_token_file(o) ? "CONFMAN_TOKEN_FILE"
-                                                  : "CONFMAN_TOKEN");
+                      o->token_file                     ? "token-file"
+                      : o->token_command                ? "token-command"
+                      : typed.token                     ? "token"
+                      : credentials_token_file(o)       ? "CONFMAN_TOKEN_FILE"
+                      : credentials_token_is_renewed(o) ? "CONFMAN_TOKEN_COMMAND"
+                                                        : "CONFMAN_TOKEN");
     } else if (typed.password_file && (is_command(o, "logout") ? !typed.user : !o->user)) {
         cli_error(EXIT_DONE, "warning: %spassword-file has no effect without %suser", dashes,
                   dashes);
@@ -348,6 +359,8 @@ int connection_resolve_options(struct options *o, struct arena *arena)
     int status = o->endpoint ? endpoints_validate(o->endpoint, origin) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = read_timeout_variable(o);
+    if (status == EXIT_DONE)
+        status = use_token_source(o, o->token_file, o->token_command);
     if (status == EXIT_DONE && !o->context_name)
         status = read_credential_variables(o);
     if (status == EXIT_DONE)

@@ -12,6 +12,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "cli/message.h"
+#include "cli/sdk_logins.h"
 
 static const struct {
     const char *name;
@@ -103,7 +104,7 @@ int contexts_save(const struct contexts *c, struct arena *arena)
     int status = user_file_write(&c->file, buf_all(&lines));
     buf_close(&compact);
     buf_close(&lines);
-    return status;
+    return status == EXIT_DONE ? sdk_logins_follow_contexts(c, arena) : status;
 }
 
 void contexts_close(struct contexts *c)

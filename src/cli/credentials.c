@@ -5,7 +5,6 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <termios.h>
 #include <unistd.h>
 #include "base/text.h"
@@ -14,7 +13,6 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
-#include "io/file/token.h"
 #include "io/loop/loop.h"
 #include "io/tcp/tcp.h"
 #include "wire/text/text.h"
@@ -166,35 +164,6 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
     return EXIT_DONE;
 }
 
-/* Copies of the options share the file's token by pointing to it. */
-static struct {
-    const char *path;
-    char token[TOKEN_FILE_MAX];
-} token_file;
-
-int credentials_use_token_file(struct options *o, const char *path)
-{
-    const char *why = token_file_read(path, token_file.token);
-    if (why)
-        return cli_error(EXIT_USAGE, "CONFMAN_TOKEN_FILE: %s: %s", path, why);
-    struct stat s; /* A pipe can be read only once. */
-    token_file.path = stat(path, &s) == 0 && S_ISREG(s.st_mode) ? path : NULL;
-    o->token = token_file.token;
-    return EXIT_DONE;
-}
-
-const char *credentials_token_file(const struct options *o)
-{
-    return o->token == token_file.token ? token_file.path : NULL;
-}
-
-const char *credentials_token(const struct options *o)
-{
-    if (credentials_token_file(o)) /* The old token stays while the file is being replaced. */
-        (void)token_file_read(token_file.path, token_file.token);
-    return o->token;
-}
-
 /* A refusal expires, because the user or the old password may be restored. */
 enum { REFUSAL_REMEMBERED_MS = 30000, REFUSALS_MAX = 16 };
 
@@ -243,7 +212,7 @@ struct span credentials_key_project(const struct options *o)
     static const char prefix[] = "cmk_";
     const char *token = o->token || o->user || !o->context ? o->token : o->context->token;
     if (!token || strncmp(token, prefix, strlen(prefix)) != 0)
-        return SPAN_NONE;
+        return token ? credentials_audience_project(token) : SPAN_NONE;
     const char *account = token + strlen(prefix);
     const char *end = memmem(account, strcspn(account, "_"), "--", 2);
     return end ? span_of(account, (size_t)(end - account)) : SPAN_NONE;

@@ -9,6 +9,7 @@
 #include "cli/endpoints.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "cli/sdk_logins.h"
 
 struct session_line {
     const char *endpoints, *token;
@@ -124,9 +125,10 @@ static bool is_token_of(const struct session_line *lines, const char *endpoints,
  *
  * If `token` is NULL, logs out instead. It finds the tokens stored for `endpoints`, and removes
  * every line with one of those tokens, even a line for other addresses. */
-static int store_in_sessions(const char *endpoints, const char *token, const char *members,
+static int store_in_sessions(const struct options *o, const char *token, const char *members,
                              struct arena *arena)
 {
+    const char *endpoints = o->endpoint;
     struct session_line *lines;
     struct user_file file;
     struct buf text;
@@ -147,20 +149,20 @@ static int store_in_sessions(const char *endpoints, const char *token, const cha
         status = user_file_write(&file, buf_all(&text));
     user_file_unlock(&file);
     buf_close(&text);
-    return status;
+    return status == EXIT_DONE ? sdk_logins_follow_session(o, token, members, arena) : status;
 }
 
 int login_save_token(const struct options *o, const char *user, const char *token,
                      struct member_list members, struct arena *arena)
 {
     return o->context ? store_in_context(o->context, user, token, members, arena)
-                      : store_in_sessions(o->endpoint, token, members.addresses, arena);
+                      : store_in_sessions(o, token, members.addresses, arena);
 }
 
 int login_delete_saved_token(const struct options *o, struct arena *arena)
 {
     const struct context *c = o->context;
     if (!c)
-        return store_in_sessions(o->endpoint, NULL, NULL, arena);
+        return store_in_sessions(o, NULL, NULL, arena);
     return store_in_context(c, NULL, NULL, (struct member_list){ c->members, c->cluster }, arena);
 }

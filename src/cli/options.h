@@ -31,6 +31,7 @@ struct options {
      * connection_resolve_options fills in the rest. */
     const char *endpoint, *cacert, *cert, *key;
     const char *user, *password_file, *token;
+    const char *token_file, *token_command; /* only as typed; they supply `token` */
     const char *session, *consistency;
     int64_t timeout_ms;
     int64_t confirm_deletions;

@@ -35,8 +35,12 @@ static const struct cli_option globals[] = {
     { "password-file", OPTION_TEXT, "FILE",
       .text = "read the password of --user from this file; - is standard input "
               "(CONFMAN_PASSWORD_FILE)" },
-    { "token", OPTION_TEXT, "TOKEN",
-      .text = "a token to authenticate with (CONFMAN_TOKEN, or in the file CONFMAN_TOKEN_FILE)" },
+    { "token", OPTION_TEXT, "TOKEN", .text = "a token to authenticate with (CONFMAN_TOKEN)" },
+    { "token-file", OPTION_TEXT, "FILE",
+      .text = "read the token from this file, again when it changes (CONFMAN_TOKEN_FILE)" },
+    { "token-command", OPTION_TEXT, "COMMAND",
+      .text = "get the token from this shell command, again before it expires "
+              "(CONFMAN_TOKEN_COMMAND)" },
     { "session", OPTION_TEXT, "FILE",
       .text = "session token file, to read your own writes in any region (CONFMAN_SESSION)" },
     { "consistency", OPTION_TEXT, "LEVEL",
@@ -50,10 +54,10 @@ static const struct cli_option globals[] = {
 
 const struct cli_verb cli_globals = {
     .usage = "",
-    .options = { &globals[0], &globals[1], &globals[2], &globals[3], &globals[4], &globals[5],
-                 &globals[6], &globals[7], &globals[8], &globals[9], &globals[10], &globals[11],
+    .options = { &globals[0],  &globals[1],  &globals[2],  &globals[3],  &globals[4],  &globals[5],
+                 &globals[6],  &globals[7],  &globals[8],  &globals[9],  &globals[10], &globals[11],
                  &globals[12], &globals[13], &globals[14], &globals[15], &globals[16], &globals[17],
-                 &globals[18] },
+                 &globals[18], &globals[19], &globals[20] },
 };
 
 /* Copies the parsed global options from `g` to the named fields of `out`, such as out->endpoint. */
@@ -65,6 +69,8 @@ static int apply_globals(const struct options *g, struct options *out)
     out->project = option_text(g, "project");
     out->user = option_text(g, "user");
     out->token = option_text(g, "token");
+    out->token_file = option_text(g, "token-file");
+    out->token_command = option_text(g, "token-command");
     out->session = option_text(g, "session");
     out->timeout_given = option_given(g, "timeout");
     out->timeout_ms = out->timeout_given ? option_number(g, "timeout") : 5000;
@@ -81,6 +87,8 @@ static int apply_globals(const struct options *g, struct options *out)
     out->json = output ? strcmp(output, "json") == 0 : option_flag(g, "json");
     if (output && !out->json && strcmp(output, "table") != 0)
         return cli_error(EXIT_USAGE, "--output must be table or json, not \"%s\"", output);
+    if (!!out->token + !!out->token_file + !!out->token_command > 1)
+        return cli_error(EXIT_USAGE, "give only one of --token, --token-file and --token-command");
     if (option_flag(g, "json") && !out->json)
         return cli_error(EXIT_USAGE, "--json and --output table exclude each other");
     return EXIT_DONE;
@@ -646,7 +654,8 @@ static int bind_options(struct parser *p)
         /* An option such as --dry-run can be both global and declared by the verb. It is then
          * stored in both places. */
         bool own = verb_find_option(o->verb, name) >= 0;
-        bool shared = find_global(name) && verb_uses_global_option(o->verb, name);
+        bool shared = find_global(name) && verb_uses_global_option(o->verb, name) &&
+                      !((o->of->local || own) && strncmp(name, "token-", 6) == 0);
         status = own ? store(o, t) : shared ? EXIT_DONE : check_undeclared(o, t);
         if (shared && status == EXIT_DONE)
             status = store(&global, t);

@@ -552,6 +552,8 @@ static void take_incoming(struct confman *c)
         loop_stop(c->loop);
     monitor_leave(c->monitor);
     if (token) {
+        /* The server ends the stream when the old token expires. */
+        c->stream_stale |= !span_is(buf_all(&c->token), token);
         buf_reset(&c->token);
         buf_text(&c->token, token);
         buf_reset(&c->user); /* a token is stronger than a user */

@@ -56,6 +56,10 @@ CASES = {
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),
+    **{("project key add", option): (None, "--%s k8s" % option)
+       for option in ("issuer", "subject")},
+    **{("issuer add", option): ("issuer add other other", "--%s password" % option)
+       for option in ("audience", "ca-file", "keys-url", "keys-token-file", "keys-file")},
     ("project key set", "origin"): (None, "--origin https://c.example"),
     ("project key set", "no-origins"): ("project key set team web", None),
     **{("flag set", mark): ("flag set h --percentage 1", None) for mark in ("public", "no-public")},

@@ -56,6 +56,7 @@ class Issuer:
         self.devices = {}   # device code -> None, or the claims of who has agreed
         self.signed_out = []    # queries of the page that signs out
         self.metadata = {}      # more fields of the discovery document
+        self.reader = None      # the bearer token that a request for the keys needs
         issuer = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -139,6 +140,9 @@ class Issuer:
                 "device_authorization_endpoint": self.url + "/device", **self.metadata}
             if self.secret:
                 body["token_endpoint_auth_methods_supported"] = ["client_secret_basic"]
+        elif path.endswith("/keys") and self.reader and (
+                request.headers["authorization"] != "Bearer " + self.reader):
+            status = 401 if request.headers["authorization"] else 403
         elif path.endswith("/keys"):
             status = 200
             body = {"keys": [jwk_of(*item) for item in self.keys.items()] +

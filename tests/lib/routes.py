@@ -5,6 +5,7 @@ a write unless its method is GET, HEAD or LIST, counts against rate limits, need
 caught up, and fails without a quorum. The selections at the end of this file list the exceptions.
 """
 import collections
+import json
 import os
 import re
 
@@ -66,6 +67,8 @@ SHARE = ("POST", PROJECT[1] + "/shares", {"kind": "secret", "name": "linked", "w
 SHAREABLE = (PROJECT, ("PUT", "/v1/projects/mall{n}", dict(PROJECT[2], review=["prod"])),
              ("PUT", "/v1/secrets/prod/linked?namespace=store", dict(data=dict(a="v{n}"))))
 OWN = PROJECT[1] + "/environments"
+ISSUER = ("PUT", "/v1/issuers/k8s", dict(url="k8s", keys=json.dumps(dict(keys=[dict(
+    kty="OKP", crv="Ed25519", x="11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo")]))))
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -257,6 +260,9 @@ REST = [
     *of_rest("ACCOUNT", "POST", "/v1/service-accounts/ci?action=key", {}, ROOT_ONLY),
     *of_rest("ACCOUNT", "DELETE", "/v1/service-accounts/old", None, ROOT_ONLY,
              ("PUT", "/v1/service-accounts/old", dict(roles=[]))),
+    *of_rest("ISSUERS", "GET HEAD", "/v1/issuers", None, KNOWN),
+    *of_rest("ISSUER", "PUT", *ISSUER[1:], ROOT_ONLY),
+    *of_rest("ISSUER", "DELETE", ISSUER[1], None, ROOT_ONLY, ISSUER),
     *of_rest("PROJECTS", "GET HEAD", "/v1/projects", None, KNOWN),
     *of_rest("PROJECT", "GET HEAD", PROJECT[1], None, ROOT_ONLY, PROJECT),
     *of_rest("PROJECT", "PUT", *PROJECT[1:], ROOT_ONLY),
@@ -824,7 +830,7 @@ NOT_RATE_LIMITED = Selection(
 # only by user.
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
-    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS",
+    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS ISSUERS FLAG_USAGE ROTATIONS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS "

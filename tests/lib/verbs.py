@@ -20,6 +20,8 @@ FILES = {
     "schema.json": '{"type": "number"}', "guard.json": '{"approvals": 1}', "password": "p\n",
     "unleash.json": '{"features": [{"name": "u", "enabled": true, "strategies": []}]}',
     "tree/confman.yaml": "environment: default\nconfigs: {e: 1}\n",
+    "jwks.json": '{"keys": [{"kty": "OKP", "crv": "Ed25519", '
+                 '"x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}',
     "txn.txt": "\nput t 1\n\n", "spring/shop-prod.properties": "c=1\n",
 }
 SETUP = """
@@ -51,6 +53,7 @@ service-account set robot
 context add old --endpoint 127.0.0.1:1
 context unset
 project create team --environments child --owner root
+issuer add k8s k8s --keys-file jwks.json
 project key add team --ci
 project create friend --environments child
 config set team/a 1 --environment child
@@ -61,6 +64,9 @@ project key add team --environment child --public --name web --origin https://a.
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
 SAMPLES = """
+issuer add other other --keys-file jwks.json
+issuer list
+issuer remove k8s
 project create other
 project list
 project show team

@@ -26,6 +26,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "cli/client.h"
+#include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -34,6 +35,7 @@
 #include "libconfman/confman.h"
 
 enum {
+    TOKEN_CHECK_MS = 1000,
     QUIET_MS = 500,   /* without a further change, before one is acted on */
     STOP_MS = 10000,  /* that a program has to end when asked to */
     KILL_MS = 100,    /* between attempts to kill what the program has left behind */
@@ -604,6 +606,16 @@ static void report_access(void *context)
     }
 }
 
+/* libconfman follows a token file by itself, but runs no command. */
+static void renew_token(void *context)
+{
+    struct running *r = context;
+    struct confman_error e;
+    if (!r->ending && confman_token(r->client, credentials_token(r->o), &e) != CONFMAN_OK)
+        cli_error(EXIT_DONE, "run: the new token cannot be used: %s", e.text);
+    loop_timer_set(r->loop, &r->token, loop_clock_us() / 1000 + TOKEN_CHECK_MS);
+}
+
 static void on_copy(void *context, int fd, int events)
 {
     struct running *r = context;
@@ -819,6 +831,9 @@ int running_supervise(struct running *r)
     loop_watch(r->loop, r->signals, LOOP_READ, on_signal, r);
     loop_watch(r->loop, confman_copy_fd(r->copy), LOOP_READ, on_copy, r);
     on_copy(r, 0, 0); /* what has changed since it was read */
+    r->token = (struct loop_timer){ .callback = renew_token, .context = r };
+    if (credentials_token_is_renewed(r->o) && !credentials_token_file(r->o))
+        renew_token(r);
     refresh_start(r);
     loop_run(r->loop, no_more, NULL, 0);
     refresh_stop(r);
@@ -832,6 +847,7 @@ int running_supervise(struct running *r)
     loop_timer_clear(r->loop, &r->first_reload);
     loop_timer_clear(r->loop, &r->reload_timeout);
     loop_timer_clear(r->loop, &r->access);
+    loop_timer_clear(r->loop, &r->token);
     loop_timer_clear(r->loop, &r->unready);
     if (r->reload) /* it must not overlap with a command of the next confman run */
         process_send_signal_to_tree(r->reload, SIGTERM);

@@ -14,7 +14,7 @@ struct running {
     struct loop *loop;
     struct service_registration *served; /* NULL: it is no service */
     struct loop_timer due, stop, drain, settle, rotate, first_reload, reload_timeout, access,
-        unready, refresh;
+        unready, refresh, token;
     int drained; /* what it is sent when others know that it is not there any more; 0: nothing */
     struct on_change change;
     int signals, child, status;

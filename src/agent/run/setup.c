@@ -9,6 +9,7 @@
 #include "cli/connection.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "cli/sdk_logins.h"
 #include "libconfman/confman.h"
 
 enum { GOODBYE_MS = 4000 }; /* how long the exit waits for a server to record an orderly shutdown */
@@ -169,6 +170,7 @@ int run_run(const struct options *o, struct arena *arena)
     rendered_open(&r.now);
     rendered_open(&r.good);
     buf_open(&r.started_variables, &cli_heap);
+    sdk_logins_set_variables(o, option_text(o, "environment"));
     r.instances = instances_open(templates_services(r.templates), arena);
     status = open_client(&r, arena);
     if (status == EXIT_DONE)

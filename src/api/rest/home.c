@@ -48,6 +48,8 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_ROTATION,
         ROUTE_APPLY,
         ROUTE_STATE,
+        ROUTE_ISSUERS,
+        ROUTE_ISSUER,
         ROUTE_PROJECT_SHARES,
         ROUTE_PROJECT_ENVIRONMENTS,
     };

@@ -70,6 +70,7 @@ struct rest_call {
         struct enroll_request *enroll;
         struct flag_report *flag_report;
         struct own_environment_request *own_environment;
+        struct issuer *issuer;
         struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;

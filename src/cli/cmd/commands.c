@@ -60,7 +60,7 @@ const struct cli_command *const cli_commands[] = {
     &txn_command, &lease_command, &lock_command, &elect_command, &compact_command, &context_command,
     &login_command, &logout_command, &whoami_command, &who_can_command, &passwd_command,
     &auth_command, &user_command, &role_command, &service_account_command, &approle_command,
-    &quota_command, &reset_root_command, &init_command, &join_command, &join_token_command,
+    &issuer_command, &quota_command, &reset_root_command, &init_command, &join_command, &join_token_command,
     &ca_command, &server_command, &cluster_command, &status_command, &doctor_command,
     &member_command, &value_command, &region_command, &snapshot_command, &seal_command,
     &timeline_command, &audit_command, &alarm_command, &hash_command, &defrag_command,

@@ -57,6 +57,8 @@ static bool read_key(const json_t *v, struct arena *arena, struct account_key *o
     out->expires_ms = jsonr_get_integer(v, "expires_ms");
     out->lifetime_ms = jsonr_get_integer(v, "lifetime_ms");
     out->holders = read_names(json_object_get(v, "holders"), arena);
+    out->issuer = arena_copy(arena, jsonr_get_text(v, "issuer"));
+    out->subject = arena_copy(arena, jsonr_get_text(v, "subject"));
     out->cors = jsonr_get_bool(v, "cors");
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
@@ -113,6 +115,8 @@ void account_write(const struct account *a, struct buf *out)
         jsonw_put_number_if_set(&w, "lifetime_ms", k->lifetime_ms);
         if (k->holders.items)
             jsonw_put_texts(&w, "holders", k->holders.items, k->holders.n);
+        jsonw_put_text_if_set(&w, "issuer", k->issuer);
+        jsonw_put_text_if_set(&w, "subject", k->subject);
         jsonw_put_bool_if_set(&w, "cors", k->cors);
         jsonw_object_end(&w);
     }
@@ -122,6 +126,14 @@ void account_write(const struct account *a, struct buf *out)
     jsonw_put_texts_if_set(&w, "origins", a->origins.items, a->origins.n);
     jsonw_object_end(&w);
     buf_close(&hash);
+}
+
+const struct account_key *account_bound_key(const struct account *a)
+{
+    for (const struct account_key *k = a->keys; k < a->keys + a->n; k++)
+        if (k->subject.len)
+            return k;
+    return NULL;
 }
 
 static int64_t lifetime_of(const struct account_key *k)

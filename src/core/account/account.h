@@ -35,6 +35,8 @@ struct account_key {
     /* The users who can have seen it: the one who created it, and the holders of that user's own
      * keys. `items` is NULL for a key of release 0.4 (account_recover_holders). */
     struct auth_names holders;
+    /* If these are set, the issuer's tokens for the subject act as the key (issuer.h). */
+    struct span issuer, subject;
     bool cors; /* This key of release 0.4 may evaluate flags from the pages of --cors. */
 };
 
@@ -54,6 +56,8 @@ static inline bool account_is_public(const struct account *a)
     return a->public_environment.len > 0;
 }
 
+/* Returns the key to which a subject is bound, or NULL. */
+const struct account_key *account_bound_key(const struct account *a);
 bool account_name_good(struct span name);
 /* ERR_CORRUPT: account_write did not write it. jansson's thread only. */
 enum err account_read(struct span value, struct arena *arena, struct account *out) MUST_CHECK;

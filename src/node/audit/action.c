@@ -44,6 +44,7 @@ static const struct kind {
     { "environment", KEYS_ENV_OWN, IN_PROJECT },
     { "directory", KEYS_DIRECTORY, PLAIN },
     { "user", KEYS_DISABLED, PLAIN },
+    { "issuer", KEYS_ISSUER, PLAIN },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
@@ -290,6 +291,8 @@ static const char *project_action(struct action *a, const struct project_request
     a->names_project = true;
     if (p->verb == PROJECT_KEY_ADD || p->verb == PROJECT_MEMBER_SET)
         a->tail = ARENA_JOIN(a->arena, SPAN(" as "), project_role_name(p->role, a->arena));
+    if (p->subject.len)
+        a->tail = ARENA_JOIN(a->arena, a->tail, SPAN(" for "), p->subject, SPAN(" of "), p->issuer);
     return PICK(by_verb, p->verb);
 }
 

@@ -309,6 +309,8 @@ static void encode_problem(struct call *call, enum err e, const char *detail,
         encode = call->conn->own->problem;
     if (!encode && http_is_ofrep_path(call->http.path))
         encode = http_build_ofrep_error;
+    if (!detail && e == call->caller.err)
+        detail = call->caller.why;
     (encode ? encode : http_build_error)(e, detail, &call->node->turn, out);
 }
 

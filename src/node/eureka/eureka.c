@@ -4,6 +4,7 @@
  * No delta corrects a client that has seen a provisional write which was later dropped, if the
  * client has switched members or its member has restarted. The client notices only if its counts
  * differ from apps__hashcode. */
+#include "node/identity/issuer/issuer.h"
 #include "node/eureka/eureka.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -378,7 +379,8 @@ static void adopt_key(struct call *call, struct http_request *r)
     bool decoded = base64_decode(http_trim(span_from(header, scheme.len)), false, &plain);
     struct span password = buf_all(&plain);
     span_cut(&password, ':');
-    if (decoded && account_token_split(password, &account, &id, &secret)) {
+    if (decoded && (account_token_split(password, &account, &id, &secret) ||
+                    binding_claimed_user(call->node, password).len)) {
         struct http_header *headers =
             ARENA_ARRAY(&call->arena, struct http_header, r->header_count + 1);
         headers[0] = (struct http_header){ SPAN("authorization"),

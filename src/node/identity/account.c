@@ -120,10 +120,8 @@ static bool predates_removal(struct node *n, struct span place, const struct acc
            account_find(&then, span_of(key->id, ACCOUNT_ID), key->hash, loop_wall_ms(n->loop));
 }
 
-/* True if the key came with the region's first copy, which is not complete yet. Its user and roles
- * may still be missing, so requests would be denied and lists would be empty. A region that rejoins
- * has kept the accounts from before its removal, with their users and roles. */
-static bool awaits_roles(struct node *n, struct span name, const struct account_key *key)
+/* A region that rejoins has kept the accounts from before its removal, with their roles. */
+bool account_awaits_roles(struct node *n, struct span name, const struct account_key *key)
 {
     const struct region_state *s = n->machine.region;
     if (!region_key_awaits_initial_sync(s, SPAN(ACCOUNT_ROOT)))
@@ -144,7 +142,7 @@ enum err account_authenticate(struct call *call, struct span token)
         call->caller.key_refusal_counted = true;
         return ERR_AUTH_TOKEN;
     }
-    if (awaits_roles(n, name, key))
+    if (account_awaits_roles(n, name, key))
         return ERR_REGION_JOINING;
     call->caller.who = principal_new(&n->alloc, account_user(name, &n->turn));
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;

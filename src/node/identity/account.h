@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/span.h"
 
+struct account_key;
 struct call;
 struct kv_version;
 struct node;
@@ -20,6 +21,9 @@ int64_t account_key_expiry_ms(struct call *call);
 /* Authenticates the call by a service account key, using this member's applied state, and sets the
  * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;
+/* True if the key came with the region's first copy, which is not complete yet. Its user and roles
+ * may still be missing, so requests would be denied and lists would be empty. */
+bool account_awaits_roles(struct node *n, struct span name, const struct account_key *key);
 bool account_user_is_disabled(struct node *n, struct span user);
 /* The `migrate` callback: deletes the accounts that have no user, and calls the next function
  * for the others. */

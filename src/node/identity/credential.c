@@ -3,6 +3,7 @@
  * registry. It keeps them from outliving the credential that they were obtained with. */
 #include "node/identity/login_int.h"
 #include "core/account/account.h"
+#include "node/identity/issuer/issuer_int.h"
 #include "node/identity/people/people.h"
 #include "wire/oidc/oidc.h"
 
@@ -117,6 +118,8 @@ struct bearer_origin credential_describe_call(struct call *call, struct span tok
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_to_store_key(n, token, &index));
+    } else if (binding_is_used(call, SPAN_NONE)) {
+        o = binding_describe(call, token);
     } else if (!account_token_split(token, &name, &o.id, &secret)) {
         o = session_origin(call, token);
     }
@@ -168,6 +171,8 @@ static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
     if (t->origin.kind != BEARER_ORIGIN_KEY)
         return 0;
     const struct account_key *k = found ? key_of(&a, t) : NULL;
+    if (k && k->issuer.len && !kv_get(n->machine.kv, issuer_store_key(k->issuer, &n->turn), 0))
+        return BEARER_ENDED;
     return k ? k->expires_ms : BEARER_ENDED;
 }
 

@@ -1,6 +1,7 @@
 /* The subsystem callbacks of the identity module. */
 #include "core/txn/txn.h"
 #include "node/identity/deleted_users.h"
+#include "node/identity/issuer/issuer_int.h"
 #include "node/identity/login_int.h"
 #include "node/identity/oidc.h"
 #include "node/identity/people/people.h"
@@ -62,6 +63,8 @@ static bool begin(struct node *n)
     n->state.identity->logins.disabled_revision = find_disabled_revision(n);
     deleted_users_load_from_journal(n);
     disabled_users_reload(n);
+    issuers_reload(n);
+    stored_logins_reload(n);
     replica_set_author_check(n, login_check_forwarded_author);
     return initial_root_load_password_file(n);
 }
@@ -95,12 +98,16 @@ static void installed(struct node *n)
     disabled_users_reload(n);
     login_clear_caches(n);
     n->state.identity->logins.disabled_revision = find_disabled_revision(n);
+    issuers_reload(n);
+    stored_logins_reload(n);
 }
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     revocations_on_keys_changed(n, d->own, d->n_own);
     disabled_users_on_keys_changed(n, d->own, d->n_own);
+    issuers_on_keys_changed(n, d->own, d->n_own);
+    stored_logins_on_keys_changed(n, d->own, d->n_own);
     login_on_keys_changed(n, d->own, d->n_own);
 }
 
@@ -120,6 +127,7 @@ static void on_tick(struct node *n)
     revocations_tick(n);
     oidc_expire_roles(n);
     client_tokens_delete_expired(n);
+    stored_logins_delete_expired(n);
 }
 
 static void measure(struct node *n, struct gauges *g)

@@ -116,6 +116,7 @@ struct verified_key {
     int64_t account_revision;
     int64_t expires_ms; /* 0 if the key never expires */
     uint8_t token_hash[32];
+    int64_t binding_expires_ms; /* the same for the key as which an issuer's token acts */
 };
 
 /* The authentication state of one call. */
@@ -146,7 +147,7 @@ struct caller {
     bool maybe_renewed;
     bool confirmed; /* the credential was checked against up-to-date state */
     bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
-    /* Index of the OIDC issuer: 0 is --oidc-issuer, the others come from --oidc-issuers-file. */
+    /* Index of the OIDC issuer in identity.issuers; 0 is --oidc-issuer. */
     uint8_t issuer;
     bool has_waited; /* has already waited once for the issuer's keys */
     bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
@@ -178,7 +179,7 @@ struct caller {
     struct login *login; /* the pending password check */
     struct span nonce;   /* nonce of the OIDC login; empty if none */
     struct span info;    /* the issuer's userinfo response; empty if none */
-    const char *why;     /* why the OIDC login was rejected, shown to the user */
+    const char *why;     /* why the OIDC login or token was rejected, shown to the user */
     int64_t session_ms;  /* expiry of the session, in Unix milliseconds */
     /* The name by which a back-channel logout from the OIDC issuer finds this session (revoke.h).
      * Empty if the issuer does not support back-channel logout. */

@@ -14,6 +14,7 @@
 #include "core/bearer/bearer.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"
+#include "node/identity/issuer/issuer_int.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
 #include "wire/jwt/jwt.h"
@@ -389,11 +390,29 @@ static enum err authenticate_account_key(struct call *call, struct span said, bo
     return e == ERR_AUTH_TOKEN && may_wait && awaits_accounts(n) ? ERR_REGION_JOINING : e;
 }
 
+/* The token's issuer or key may have just been added on another member. */
+static enum err authenticate_bound_token(struct call *call, struct span said, bool may_wait)
+{
+    if (may_wait && may_lag(call->node) && !binding_claimed_user(call->node, said).len)
+        catch_up(call, LOGIN_CATCH_UP_MS);
+    return call->caller.waits ? ERR_AUTH_TOKEN : binding_authenticate(call, said, may_wait);
+}
+
+static enum err authenticate_login_token(struct call *call, struct span said, bool may_wait)
+{
+    const struct caller *c = &call->caller;
+    bool ours = call->node->state.identity->logins.key != NULL;
+    if (!oidc_has_configured_issuers(call->node) || !token_looks_like_jwt(said))
+        return ours ? authenticate_jwt(call, said, may_wait) : authenticate_simple(call, said);
+    if (ours && !c->exchanged && authenticate_jwt(call, said, may_wait) == ERR_OK)
+        return ERR_OK;
+    return c->waits ? ERR_AUTH_TOKEN : oidc_authenticate(call, said, may_wait);
+}
+
 /* may_wait must be true for a Basic credential, because its password check makes the call wait. */
 static enum err authenticate(struct call *call, struct span said, bool may_wait)
 {
     struct caller *c = &call->caller;
-    bool ours = call->node->state.identity->logins.key != NULL;
     if (!c->basic && span_starts(said, SPAN(BEARER_PREFIX)))
         return authenticate_vault_token(call, said, may_wait);
     if (!c->exchanged && login_authenticate_from_conn_cache(call, said))
@@ -404,11 +423,11 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
         return authenticate_account_key(call, said, may_wait);
     if (token_is_revoked(call->node, said))
         return reject_unless_renewed(call, said, may_wait);
-    if (!oidc_token_looks_like_jwt(call->node, said))
-        return ours ? authenticate_jwt(call, said, may_wait) : authenticate_simple(call, said);
-    if (ours && !c->exchanged && authenticate_jwt(call, said, may_wait) == ERR_OK)
+    if (!c->exchanged && binding_accept_cached(call, said))
         return ERR_OK;
-    return c->waits ? ERR_AUTH_TOKEN : oidc_authenticate(call, said, may_wait);
+    if (!c->exchanged && binding_is_meant(call->node, said))
+        return authenticate_bound_token(call, said, may_wait);
+    return authenticate_login_token(call, said, may_wait);
 }
 
 /* True if the connection's mesh certificate is still valid. It is verified again only after the

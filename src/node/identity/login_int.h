@@ -90,9 +90,8 @@ struct identity {
     struct initial_root initial_root;
     struct logins logins;
     struct oidc *oidc; /* NULL if oidc-issuer is not set */
-    /* Index 0 is the primary issuer (the field `oidc`); the others come from
-     * --oidc-issuers-file. */
-    struct oidc *issuers[OIDC_ISSUERS_MAX];
+    /* Index 0 is the primary issuer (the field `oidc`). Those of --oidc-issuers-file follow. */
+    struct oidc *issuers[OIDC_PLACES];
     /* The set of fingerprints of the keys that an issuer has published, and no longer does. */
     struct map withdrawn_keys;
     /* Maps the hash of a deleted user's name to the store revision of the deletion. */
@@ -108,6 +107,7 @@ struct identity {
     bool has_disabled_users;  /* Some user is or was disabled. */
     uint64_t group_changes;   /* see oidc_follow_groups */
     int64_t expiry_scan_ms;   /* when oidc_expire_roles scans next */
+    int64_t login_sweep_ms;   /* when stored_logins_delete_expired scans next */
 };
 
 /* Initializes authentication from the server's parameters. On failure, returns false and writes the

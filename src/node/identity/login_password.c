@@ -4,7 +4,7 @@
  * logins with the same user and password share one check, but each wrong one counts as a
  * failure. */
 #include "node/identity/people/people.h"
-#include "node/identity/login_int.h"
+#include "node/identity/people/people.h"
 #include "api/rest/access/access.h"
 #include <stdio.h>
 #include <unistd.h>
@@ -533,6 +533,8 @@ bool login_on_proposal_reply(struct call *call, const struct reply *reply, struc
     if (reply->err == ERR_OK)
         out->login.token = arena_format_span(&call->arena, "%s.%llu", l->letters,
                                              (unsigned long long)l->node->machine.applied_index);
+    if (reply->err == ERR_OK && reply->type == REQUEST_AUTHENTICATE)
+        stored_logins_add(call, span_text(l->letters), user_of(l));
     detach_login(l);
     return true;
 }

@@ -13,7 +13,7 @@ enum { ROLE_UPDATES_MAX = 3 };
 
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token)
 {
-    return (n->state.identity->oidc || n->state.identity->issuers[1]) &&
+    return (oidc_has_configured_issuers(n) || n->state.identity->issuers[OIDC_REGISTERED]) &&
            token_looks_like_jwt(token);
 }
 
@@ -302,7 +302,7 @@ bool oidc_has_valid_signature(struct call *call, struct span token)
     struct span signer;
     const char *why;
     bool again;
-    if (!oidc_token_looks_like_jwt(call->node, token))
+    if (!oidc_has_configured_issuers(call->node) || !token_looks_like_jwt(token))
         return false;
     oidc_select_issuer(call, token);
     return oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again,
@@ -318,7 +318,7 @@ static enum err unverified_token_error(struct call *call, const struct jwt_parts
                      oidc_parse_claims(parts->claims, SPAN_NONE, SPAN("sub"), NULL, 0,
                                        &call->node->turn, &c) == ERR_OK &&
                      c.issuer.len;
-    return undecided ? ERR_OIDC_AWAY : ERR_AUTH_TOKEN;
+    return undecided ? oidc_explain_missing_keys(call) : ERR_AUTH_TOKEN;
 }
 
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)

@@ -16,6 +16,7 @@
 #include <stdbool.h>
 #include "base/err.h"
 #include "base/span.h"
+#include "core/account/issuer.h"
 
 struct call;
 struct node;
@@ -26,6 +27,11 @@ struct oidc_code;
 
 enum {
     OIDC_ISSUERS_MAX = 16,
+    /* In identity.issuers, the places after those are for the issuers that are registered in the
+     * cluster, and then for those that are being tried. */
+    OIDC_REGISTERED = OIDC_ISSUERS_MAX,
+    OIDC_TRIALS = OIDC_REGISTERED + ISSUERS_MAX,
+    OIDC_PLACES = OIDC_TRIALS + 8,
     OIDC_BYTES_MAX = 256 << 10, /* size of one document from the issuer */
     OIDC_FETCH_MS = 5000,       /* timeout of one request to the issuer */
     /* An issuer's signing keys are fetched again when they reach this age. */
@@ -46,7 +52,9 @@ bool oidc_open(struct node *n, char *why);
 void oidc_close(struct node *n); /* call after all calls have ended */
 void oidc_tick(struct node *n);
 
-/* True if an issuer is configured and the token looks like a JWT. */
+/* True if the server's parameters name an issuer. */
+bool oidc_has_configured_issuers(const struct node *n);
+/* True if there is an issuer and the token looks like a JWT. */
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
 /* True if a known key of an issuer has signed the token. Its claims are not checked. */
 bool oidc_has_valid_signature(struct call *call, struct span token);

@@ -42,8 +42,8 @@ struct oidc {
     /* The audiences accepted in bearer tokens: --oidc-audience and --oidc-client-id,
      * comma-separated. */
     char audiences[2 * PARAM_TEXT_MAX];
-    struct buf secret; /* client secret; empty if none */
-    bool in_head;      /* send the secret in a Basic header, not in the form */
+    struct buf secret;  /* client secret; empty if none */
+    bool in_head;       /* send the secret in a Basic header, not in the form */
     atomic_bool ending; /* shutting down; no new requests start */
     /* True if the issuer refuses the client secret in logins with a loopback redirect, and in
      * device logins. */
@@ -75,10 +75,20 @@ struct oidc {
     VEC(struct oidc_session *) sessions; /* sessions being renewed (oidc_renew.c) */
     struct worker *token_workers;        /* send the token and userinfo requests */
     size_t n_codes;
+
+    struct issuer record; /* of a registered issuer or a trial; otherwise its url is empty */
+    int64_t revision;     /* of that record */
+    bool outdated;        /* The running fetch began with other settings. */
+    void (*on_tried)(void *context); /* is called when the fetch of a trial has ended */
+    void *context;
 };
 
 /* ---- oidc_issuers.c ---- */
 
+/* Fills a place of identity.issuers with an issuer that has no settings yet. */
+struct oidc *oidc_open_issuer(struct node *n, size_t place);
+/* True if an issuer of the server's parameters may have this URL. */
+bool oidc_may_be_configured(const struct node *n, struct span url);
 struct oidc *
 oidc_get_caller_issuer(const struct call *call); /* the issuer selected for the caller's token */
 /* Returns the issuer whose users have names like this one, or NULL. */
@@ -95,6 +105,12 @@ bool oidc_wait_for_issuer_keys(struct call *call);
 void oidc_refresh_keys_if_due(struct oidc *o);
 bool oidc_has_current_keys(const struct oidc *o);
 void oidc_discard_keys(struct oidc *o);
+/* Discards the keys, and invalidates the tokens that they have signed, even for open streams. */
+void oidc_withdraw_keys(struct oidc *o);
+/* Gets the keys anew after o->record has changed. The old ones stay valid until then. */
+void oidc_restart_fetching(struct oidc *o);
+/* Tells the caller why this member has no keys of the issuer, and returns ERR_OIDC_AWAY. */
+enum err oidc_explain_missing_keys(struct call *call);
 
 void oidc_init_http_request(struct oidc_job *j, const char *ca_file);
 void oidc_free_http_request(struct oidc_job *j);

@@ -63,25 +63,32 @@ static const char *validate_settings(struct oidc *o)
     return fetch_load();
 }
 
-/* Sets up the OIDC issuer at index `place`. Returns an error message if its settings are invalid,
- * and otherwise NULL. */
-static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
+struct oidc *oidc_open_issuer(struct node *n, size_t place)
 {
     struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));
-    const char **texts[] = { &is.name, &is.issuer,  &is.audience, &is.user_claim,
-                             &is.map,  &is.ca_file, &is.require,  &is.groups_claim };
-    arena_open(&o->texts, &n->alloc);
-    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
-        *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
     o->node = n;
-    o->is = is;
     o->key_worker = thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, 1);
     o->token_workers =
         thread_pool_open(&n->alloc, n->loop, "confman-oidc", THREAD_NORMAL, OIDC_CODE_THREADS);
     buf_open(&o->secret, &n->alloc);
+    arena_open(&o->texts, &n->alloc);
     arena_open(&o->found, &n->alloc);
     arena_open(&o->ids, &n->alloc);
-    oidc_init_http_request(&o->job, is.ca_file);
+    oidc_init_http_request(&o->job, "");
+    return o;
+}
+
+/* Sets up the OIDC issuer at index `place`. Returns an error message if its settings are invalid,
+ * and otherwise NULL. */
+static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
+{
+    struct oidc *o = oidc_open_issuer(n, place);
+    const char **texts[] = { &is.name, &is.issuer,  &is.audience, &is.user_claim,
+                             &is.map,  &is.ca_file, &is.require,  &is.groups_claim };
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
+    o->is = is;
+    o->job.fetch.ca_file = is.ca_file;
     snprintf(o->audiences, sizeof(o->audiences), "%s,%s", is.audience, is.client_id);
     return validate_settings(o);
 }
@@ -94,6 +101,16 @@ static uint8_t issuer_index(const struct node *n, struct span issuer)
         if (span_is(issuer, n->state.identity->issuers[i]->is.issuer))
             return i;
     return 0;
+}
+
+bool oidc_may_be_configured(const struct node *n, struct span url)
+{
+    return issuer_index(n, url) || span_is(url, n->params.oidc_issuer) || n->params.oidc_tenants[0];
+}
+
+bool oidc_has_configured_issuers(const struct node *n)
+{
+    return n->state.identity->oidc || n->state.identity->issuers[1];
 }
 
 static const char *add_entry(struct node *n, size_t place, const char *name, json_t *entry)
@@ -182,7 +199,7 @@ static void close_issuer(struct node *n, struct oidc *o)
 void oidc_close(struct node *n)
 {
     struct identity *all = n->state.identity;
-    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++) {
+    for (size_t i = 0; i < OIDC_PLACES; i++) {
         if (all->issuers[i])
             close_issuer(n, all->issuers[i]);
         all->issuers[i] = NULL;
@@ -195,7 +212,7 @@ void oidc_tick(struct node *n)
     struct identity *all = n->state.identity;
     if (all->oidc)
         oidc_renew_due_sessions(all->oidc);
-    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
+    for (size_t i = 0; i < OIDC_TRIALS; i++)
         if (all->issuers[i])
             oidc_refresh_keys_if_due(all->issuers[i]);
 }

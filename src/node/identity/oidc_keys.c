@@ -73,6 +73,8 @@ static void finish_fetch(struct oidc *o, const char *error)
         log_fetch_error(o, error);
     else
         o->fault_ms = 0, o->why[0] = 0;
+    if (o->on_tried)
+        o->on_tried(o->context);
     if (login_resume_waiting_calls(n))
         node_schedule_immediate_loop_iteration(n);
 }
@@ -106,8 +108,9 @@ static const char *parse_discovery(struct oidc *o)
     /* The document must name the configured issuer (OpenID Connect Discovery 4.3). */
     if (!tenants && !span_equal(d.issuer, issuer)) {
         snprintf(o->why, sizeof(o->why),
-                 "it identifies itself as the issuer %.*s: set oidc-issuer to that value",
-                 (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data);
+                 "it identifies itself as the issuer %.*s: set %s to that value",
+                 (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data,
+                 o->record.url.len ? "the URL" : "oidc-issuer");
         return o->why;
     }
     if (tenants && !o->is.tenants[0])
@@ -139,6 +142,11 @@ static uint64_t key_fingerprint(const struct oidc *o, const struct oidc_key *k, 
     buf_open(&b, &o->node->alloc);
     for (size_t i = 0; i < sizeof(parts) / sizeof(*parts); i++)
         buf_sized(&b, parts[i]);
+    /* The removal of a registered issuer must not affect another one with the same keys. */
+    if (o->record.url.len) {
+        buf_sized(&b, o->record.name);
+        buf_sized(&b, o->record.audience);
+    }
     token_hash(buf_all(&b), hash);
     buf_close(&b);
     for (size_t i = 0; i < sizeof(fingerprint); i++)
@@ -202,16 +210,30 @@ static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
     l->look = true;
 }
 
-bool oidc_has_current_keys(const struct oidc *o)
+void oidc_withdraw_keys(struct oidc *o)
 {
-    return o->keys.n && loop_now_ms(o->node->loop) - o->keys_ms <= OIDC_KEYS_LAST_MS;
+    replace_keys(o, NULL, 0);
 }
 
-static const char *parse_keys(struct oidc *o)
+bool oidc_has_current_keys(const struct oidc *o)
+{
+    return o->keys.n &&
+           (o->record.keys.len || loop_now_ms(o->node->loop) - o->keys_ms <= OIDC_KEYS_LAST_MS);
+}
+
+enum err oidc_explain_missing_keys(struct call *call)
+{
+    const struct oidc *o = oidc_get_caller_issuer(call);
+    call->caller.why = arena_format(&call->arena, "cannot get the keys of the issuer %s: %s",
+                                    o->is.issuer, o->why[0] ? o->why : "it has not responded yet");
+    return ERR_OIDC_AWAY;
+}
+
+static const char *parse_keys(struct oidc *o, struct span text)
 {
     struct oidc_key *keys;
     size_t n;
-    if (oidc_keys_read(buf_all(&o->job.body), &o->node->turn, &keys, &n) != ERR_OK)
+    if (oidc_keys_read(text, &o->node->turn, &keys, &n) != ERR_OK)
         return "its key set is malformed, or has more than 64 keys";
     replace_keys(o, keys, n);
     o->keys_ms = loop_now_ms(o->node->loop);
@@ -219,10 +241,29 @@ static const char *parse_keys(struct oidc *o)
     return o->keys.n ? NULL : "its key set has no usable key";
 }
 
+/* A default Kubernetes cluster shows its keys only to service accounts. */
+static const char *explain_failure(struct oidc *o)
+{
+    const struct fetch *f = &o->job.fetch;
+    if (f->outcome != FETCH_ANSWERED || (f->status != 401 && f->status != 403))
+        return f->why;
+    snprintf(o->why, sizeof(o->why),
+             "it refuses %s for its keys (HTTP status %d); root can register it with confman "
+             "issuer add, and give %s token with --keys-token-file, or the keys with --keys-file",
+             o->record.token.len ? "the token that is sent" : "anonymous requests", f->status,
+             o->record.token.len ? "another" : "a");
+    return o->why;
+}
+
 static void on_fetched(struct job *job)
 {
     struct oidc *o = (struct oidc *)((char *)job - offsetof(struct oidc, job));
-    const char *error = o->job.err != ERR_OK ? o->job.fetch.why : NULL;
+    if (o->outdated) {
+        o->stage = OIDC_IDLE;
+        oidc_restart_fetching(o);
+        return;
+    }
+    const char *error = o->job.err != ERR_OK ? explain_failure(o) : NULL;
     if (!error && o->stage == OIDC_DISCOVERY) {
         error = parse_discovery(o);
         if (!error) {
@@ -230,9 +271,23 @@ static void on_fetched(struct job *job)
             return;
         }
     } else if (!error) {
-        error = parse_keys(o);
+        error = parse_keys(o, buf_all(&o->job.body));
     }
     finish_fetch(o, error);
+}
+
+/* The job gets copies, because the record can change while the job runs. */
+static void add_token_and_ca(struct oidc_job *j, const struct issuer *record)
+{
+    buf_reset(&j->head);
+    buf_text(&j->head, "Authorization: Bearer ");
+    buf_span(&j->head, record->token);
+    buf_u8(&j->head, 0);
+    j->fetch.headers[0] = (const char *)j->head.data;
+    j->fetch.n_headers = record->token.len > 0;
+    buf_reset(&j->form);
+    buf_span(&j->form, record->ca);
+    j->fetch.ca_text = buf_all(&j->form);
 }
 
 static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
@@ -248,6 +303,7 @@ static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, 
     buf_u8(&o->job.url, 0);
     o->job.fetch.url = (const char *)o->job.url.data;
     o->job.fetch.stop = &o->ending;
+    add_token_and_ca(&o->job, &o->record);
     o->job.job = (struct job){ .run = oidc_run_http_request, .done = on_fetched };
     thread_submit(o->key_worker, &o->job.job);
 }
@@ -258,18 +314,33 @@ static void refresh_keys(struct oidc *o)
     struct node *n = o->node;
     int64_t now = loop_now_ms(n->loop);
     o->due = o->due && !n->state.stopping;
-    if (o->stage != OIDC_IDLE || n->state.stopping ||
+    if (o->stage != OIDC_IDLE || n->state.stopping || !o->is.issuer[0] || o->record.keys.len ||
         (o->tried_ms && now - o->tried_ms < n->params.oidc_fetch_gap_ms))
         return;
     o->tried_ms = now;
     o->due = false;
-    start_fetch(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
+    if (o->record.keys_url.len)
+        start_fetch(o, OIDC_KEYS, o->record.keys_url, "");
+    else
+        start_fetch(o, OIDC_DISCOVERY, span_text(o->is.issuer),
+                    "/.well-known/openid-configuration");
+}
+
+void oidc_restart_fetching(struct oidc *o)
+{
+    o->outdated = o->stage != OIDC_IDLE;
+    o->tried_ms = 0;
+    const char *error = o->record.keys.len ? parse_keys(o, o->record.keys) : NULL;
+    if (error)
+        oidc_withdraw_keys(o);
+    snprintf(o->why, sizeof(o->why), "%s", error ? error : "");
+    refresh_keys(o);
 }
 
 void oidc_refresh_keys_if_due(struct oidc *o)
 {
     int64_t age = o->keys_ms ? loop_now_ms(o->node->loop) - o->keys_ms : INT64_MAX;
-    if (age > OIDC_KEYS_AGE_MS || o->due)
+    if (age > OIDC_KEYS_AGE_MS || o->due || !o->keys.n)
         refresh_keys(o);
 }
 

@@ -3,6 +3,7 @@
 #include "node/identity/login_int.h"
 #include "core/account/account.h"
 #include "core/keys/keys.h"
+#include "node/identity/issuer/issuer_int.h"
 #include "node/identity/ticket.h"
 
 /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the event
@@ -56,6 +57,9 @@ static int64_t token_expiry_ms(struct call *call, struct span user)
         return account_key_expiry_ms(call);
     if (token_parse_simple(token, &unused, &index))
         return password_login_is_revoked(call, user) ? BEARER_ENDED : 0;
+    if (binding_is_used(call, user))
+        return bearer_sooner(binding_expiry_ms(call, user),
+                             user.len ? signed_token_expiry_ms(call) : 0);
     if (!user.len)
         return 0;
     return login_user_is_unchanged(call, user) ? signed_token_expiry_ms(call) : BEARER_ENDED;
@@ -130,7 +134,7 @@ static bool may_revoke(const struct node *n, const struct kv_change *change)
     struct span key = kv_key(v);
     if (!span_starts(key, KEYS_RESERVED))
         return false;
-    if (span_starts(key, SPAN(ACCOUNT_ROOT)))
+    if (span_starts(key, SPAN(ACCOUNT_ROOT)) || span_starts(key, keys_prefix(KEYS_ISSUER)))
         return v->tombstone || !kv_is_creation(v);
     if (span_starts(key, SPAN(BEARER_TOKENS)))
         return v->tombstone || shortens_vault_token(change);

@@ -135,6 +135,7 @@ static bool has_other_use(const char *suffix)
                                          "SEAL_TRANSIT_TOKEN",
                                          "PROJECT",
                                          "TOKEN_FILE",
+                                         "TOKEN_COMMAND",
                                          "ENVIRONMENT",
                                          "CACHE_FILE",
                                          "CACHE_KEY_FILE",

@@ -153,6 +153,9 @@ enum err project_change_key(struct project_call *c)
     enum err e = account_load_for_change(n, asked->account.name, &a, &revision);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
         return e;
+    enum err refusal = project_check_binding(c, &a);
+    if (refusal != ERR_OK)
+        return refusal;
     goal->user = account_user(asked->account.name, c->arena);
     goal->deletes_user = asked->verb == PROJECT_KEY_REMOVE;
     e = asked->verb == PROJECT_KEY_ADD ? plan_new_key(c, goal, &a, e == ERR_OK)
@@ -161,6 +164,8 @@ enum err project_change_key(struct project_call *c)
         return ERR_OK;
     if (e == ERR_OK && asked->verb <= PROJECT_KEY_ROTATE)
         e = account_add_key(n, c->request.user, &asked->account, &a);
+    if (e == ERR_OK)
+        project_bind_new_key(c, &a);
     if (e == ERR_OK)
         account_commit(&c->request, &asked->account, &a, revision,
                        account_is_public(&a) ? NULL : goal);

@@ -30,6 +30,13 @@ struct auth_goal *project_member_goal(struct project_call *c, const struct proje
 void project_find_rules(struct project_call *c);
 enum err project_change_member(struct project_call *c) MUST_CHECK;
 
+/* ---- project_bindings.c ---- */
+
+/* Checks a change of the key with the account `a`, as far as it concerns a bound subject. */
+enum err project_check_binding(struct project_call *c, const struct account *a) MUST_CHECK;
+/* Binds the request's subject, if it has one, to the newest key of the account. */
+void project_bind_new_key(struct project_call *c, struct account *a);
+
 /* ---- project_keys.c ---- */
 
 enum err project_change_key(struct project_call *c) MUST_CHECK;

@@ -47,6 +47,7 @@ static const struct rest_handler
     on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_own_environments = { .start = own_environments_handle_rest },
+    on_issuers     = { .start = issuers_handle_rest },
     on_projects    = { .start = projects_handle_rest },
     on_shares      = { .start = shares_handle_rest },
     on_backups     = { .start = backups_handle_rest },

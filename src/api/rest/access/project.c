@@ -3,6 +3,7 @@
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 #include "core/account/public.h"
+#include "wire/oidc/oidc.h"
 
 struct parser {
     struct rest_call *call;
@@ -97,6 +98,21 @@ static const char *parse_member(struct project_request *r)
            "and CI get keys";
 }
 
+static const char *parse_binding(struct project_request *r)
+{
+    if (!get_name(r->fields, "issuer", &r->issuer) ||
+        !get_name(r->fields, "subject", &r->subject) || !r->issuer.len != !r->subject.len)
+        return "give both an issuer and a subject, as text";
+    if (r->subject.len && r->role.kind == PROJECT_PUBLIC)
+        return "a public key cannot be bound to a subject";
+    bool plain = r->subject.len <= OIDC_USER_MAX;
+    for (size_t i = 0; i < r->subject.len; i++)
+        plain = plain && r->subject.data[i] >= ' ' && !strchr("*\177", r->subject.data[i]);
+    return plain ? NULL
+                 : "a subject is the exact claim sub of the tokens; it has at most 200 bytes, and "
+                   "no wildcards or control characters";
+}
+
 static const char *parse_new_key(struct project_request *r, struct arena *arena)
 {
     struct span word;
@@ -119,7 +135,7 @@ static const char *parse_new_key(struct project_request *r, struct arena *arena)
         r->key = ARENA_JOIN(arena, SPAN("public-"), r->role.environment);
     if (!r->key.len)
         r->key = r->role.kind == PROJECT_CI ? SPAN("ci") : r->role.environment;
-    return NULL;
+    return parse_binding(r);
 }
 
 static const char *parse_origins(struct project_request *r, struct arena *arena)
@@ -182,7 +198,7 @@ enum err rest_parse_project_request(const struct http_request *http, struct aren
     static const char *const bodies[PROJECT_KEY_REMOVE + 1] = {
         [PROJECT_PUT] = record,
         [PROJECT_MEMBER_SET] = "user, role",
-        [PROJECT_KEY_ADD] = "name, role, environment, origins, ttl_s",
+        [PROJECT_KEY_ADD] = "name, role, environment, origins, issuer, subject, ttl_s",
         [PROJECT_KEY_SET] = "origins",
         [PROJECT_KEY_ROTATE] = "ttl_s, grace_s",
     };

@@ -30,6 +30,8 @@ struct project_request {
     struct span key;               /* the name of the key within the project */
     struct project_role role;      /* of the member or of the new key */
     struct auth_names origins;     /* of a public key */
+    struct span issuer, subject;   /* whose tokens act as the new key, or empty */
+    struct span audience;          /* that those tokens need; the node fills it in */
     struct access_request account; /* the change of the key's service account */
     /* Set by the node: the users whom a change of a member concerns, with their roles before it. */
     struct project_member *former;

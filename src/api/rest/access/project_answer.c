@@ -115,6 +115,14 @@ static void write_origins(struct jsonw *w, const struct project_view *view, cons
     jsonw_array_end(w);
 }
 
+static void write_binding(struct jsonw *w, const struct account_key *k)
+{
+    if (!k)
+        return;
+    jsonw_put_text(w, "issuer", k->issuer);
+    jsonw_put_text(w, "subject", k->subject);
+}
+
 static void write_keys(struct jsonw *w, const struct project_view *view, struct span project,
                        struct arena *arena)
 {
@@ -134,6 +142,7 @@ static void write_keys(struct jsonw *w, const struct project_view *view, struct 
             jsonw_put_number_if_set(w, "expires_at_ms", a.keys[a.n - 1].expires_ms);
             jsonw_put_bool_if_set(w, "disabled", a.disabled);
             write_origins(w, view, &a);
+            write_binding(w, account_bound_key(&a));
         }
         struct auth_names holders = { NULL, 0 };
         account_add_holders(view->kv, view->journal, k->user, 0, view->now_ms, arena, &holders);
@@ -264,7 +273,10 @@ void project_answer_done(const struct project_view *view, const struct project_r
             jsonw_put_texts(w, "origins", r->origins.items, r->origins.n);
         else
             jsonw_put_text(w, "user", account_user(r->account.name, arena));
-        if (r->verb != PROJECT_KEY_SET)
+        jsonw_put_text_if_set(w, "issuer", r->issuer);
+        jsonw_put_text_if_set(w, "subject", r->subject);
+        jsonw_put_text_if_set(w, "audience", r->audience);
+        if (r->verb != PROJECT_KEY_SET && !r->subject.len)
             jsonw_put_string(w, "key", r->account.key);
         jsonw_put_number_if_set(w, "expires_at_ms", r->account.expires_ms);
         if (r->missing_secrets.n)

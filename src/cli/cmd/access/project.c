@@ -335,7 +335,7 @@ static const struct cli_verb project_verbs[] = {
       .print = project_print_new_key,
       .text = "create a key for an application, its browsers or a pipeline, and print it once",
       .options = { &opt_key_environment, &opt_key_ci, &opt_key_public, &opt_key_origin,
-                   &opt_key_name, &opt_key_ttl },
+                   &opt_key_issuer, &opt_key_subject, &opt_key_name, &opt_key_ttl },
       .would = "add a key to project $2" },
     { "key set [PROJECT] NAME", VERB_WRITES, .method = "POST",
       .path = "/v1/projects/$2/keys?key=$3&action=set", .names = { NAMES_PROJECT, .arg = 2 },

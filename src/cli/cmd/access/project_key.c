@@ -21,6 +21,8 @@ void project_print_keys(const json_t *project)
         { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
         { "SEEN BY", .pipe = "\t%s", .otherwise = "-" },
         { "ORIGINS", .pipe = "\t%s", .optional = true },
+        { "ISSUER", "\t%s", .field = "issuer", .optional = true },
+        { "SUBJECT", "\t%s", .field = "subject", .optional = true },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(project, "keys"), key_cells);
@@ -28,6 +30,11 @@ void project_print_keys(const json_t *project)
 
 void project_print_new_key(const json_t *key)
 {
+    if (json_object_get(key, "subject")) {
+        print_template("tokens for {subject} with the audience {audience} act as the key {name}\n",
+                       key);
+        return;
+    }
     print_template("{key}\n", key);
     if (!terminal_stdout_is_tty())
         return;
@@ -62,6 +69,7 @@ int project_write_origins(const struct options *o, struct cli_request *r)
 
 int project_write_new_key(const struct options *o, struct cli_request *r)
 {
+    static const char *const binding[] = { "issuer", "subject", NULL };
     struct jsonw w;
     if (!option_flag(o, "ci") && !option_given(o, "environment"))
         return cli_error(EXIT_USAGE, "project key add: give --environment NAME for an "
@@ -75,6 +83,9 @@ int project_write_new_key(const struct options *o, struct cli_request *r)
                                                        : NULL);
     if (option_given(o, "origin"))
         put_origins(o, &w);
+    for (const char *const *name = binding; *name; name++)
+        if (option_given(o, *name)) /* An empty value must be refused, and not yield a secret. */
+            jsonw_put_string(&w, *name, option_text(o, *name));
     jsonw_put_string_if_set(&w, "name", option_text(o, "name"));
     jsonw_put_number_if_set(&w, "ttl_s", option_number(o, "ttl"));
     jsonw_object_end(&w);
@@ -100,6 +111,14 @@ const struct cli_option opt_key_origin = {
 };
 const struct cli_option opt_key_no_origins = { "no-origins", OPTION_FLAG,
                                                .text = "allow no web page", .excludes = "origin" };
+const struct cli_option opt_key_issuer = {
+    "issuer", OPTION_TEXT, "NAME",
+    .text = "create no secret, but accept this issuer's tokens for --subject; see confman issuer"
+};
+const struct cli_option opt_key_subject = {
+    "subject", OPTION_TEXT, "SUBJECT",
+    .text = "the claim sub of those tokens, such as system:serviceaccount:shop:web"
+};
 const struct cli_option opt_key_name = {
     "name", OPTION_TEXT, "NAME",
     .text = "the key's name (default: its environment, public-ENVIRONMENT, or ci)"

@@ -3,6 +3,7 @@
 #include "api/rest/short_names.h"
 #include "core/account/account.h"
 #include "node/call/call_int.h"
+#include "node/identity/issuer/issuer.h"
 
 struct span call_user_name(const struct call *call)
 {
@@ -18,6 +19,8 @@ bool call_application_key(const struct call *call, struct project_role *out)
     if (!auth_enabled(n->machine.auth) &&
         account_token_split(call->caller.said, &account, &id, &secret))
         user = account_user(account, &n->turn);
+    else if (!auth_enabled(n->machine.auth) && login_is_oidc_token(n, call->caller.said))
+        user = binding_claimed_user(n, call->caller.said);
     return user.len && project_key_of(n->machine.auth, user, out) && out->kind == PROJECT_APP;
 }
 

@@ -167,7 +167,7 @@ void oidc_expire_roles(struct node *n)
 {
     struct identity *identity = n->state.identity;
     int64_t now_ms = loop_now_ms(n->loop);
-    if ((!identity->oidc && !identity->issuers[1]) || now_ms < identity->expiry_scan_ms ||
+    if (!oidc_has_configured_issuers(n) || now_ms < identity->expiry_scan_ms ||
         !cluster_can_serve_reads(n) || !replica_is_home_region_leader(n) ||
         !replica_is_caught_up_leader(n))
         return;

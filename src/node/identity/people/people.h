@@ -14,6 +14,14 @@ struct disabled_user disabled_user_of(const struct node *n, struct span user);
 /* Returns why an issuer's token with this "iat" cannot authenticate the user, or NULL. */
 const char *disabled_user_refusal(const struct node *n, struct span user, int64_t issued_s);
 
+/* ---- logins.c ---- */
+
+/* Stores the simple token that the call has just been issued, if it is a person's. */
+void stored_logins_add(struct call *call, struct span letters, struct span user);
+void stored_logins_reload(struct node *n); /* Call it when the whole state has been replaced. */
+void stored_logins_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
+void stored_logins_delete_expired(struct node *n);
+
 /* ---- groups.c ---- */
 
 /* Adds the token's groups to *c. It skips the work if the cluster has no groups. */

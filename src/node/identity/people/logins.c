@@ -1,0 +1,145 @@
+/* Makes a person's login survive a restart. Members keep simple tokens only in memory, as etcd's
+ * do, so such a login also gets the record "confman/login/HASH", from which they refill their
+ * caches. The record holds no secret. A logout leaves it in place, since the token's revocation
+ * lasts at least as long. */
+#include "base/format.h"
+#include "base/number.h"
+#include "base/text.h"
+#include "core/txn/txn.h"
+#include "node/identity/people/people.h"
+
+enum {
+    LOGINS_STORED_MAX = TOKENS_MAX / 2,
+    LOGINS_OF_USER_MAX = 100,
+    SWEEP_INTERVAL_MS = 60000,
+    ID_SHIFT = 8, /* number_read takes at most 18 digits. */
+};
+
+/* The record is these numbers, each followed by a space, and then the user's name. */
+enum { EXPIRES_MS, LOG_INDEX, REVISION, AUTH_REVISION, CLUSTER, PASSWORD, NUMBERS };
+
+static bool parse(const struct kv_version *record, int64_t numbers[NUMBERS], struct span *user)
+{
+    *user = kv_value(record);
+    for (size_t i = 0; i < NUMBERS; i++)
+        if (!number_read(span_cut(user, ' '), &numbers[i]))
+            return false;
+    return true;
+}
+
+static int64_t cluster_of(const struct node *n)
+{
+    return (int64_t)(login_issuer_id(n) >> ID_SHIFT);
+}
+
+static int64_t password_of(const struct node *n, struct span user)
+{
+    return (int64_t)(credential_password_fingerprint(n, user) >> ID_SHIFT);
+}
+
+static struct kv_range_result list_records(struct node *n)
+{
+    struct kv_range all = { .key = keys_prefix(KEYS_LOGIN),
+                            .range_end = keys_prefix_end(KEYS_LOGIN) };
+    struct kv_range_result found;
+    return kv_range(n->machine.kv, &all, &n->turn, &found) == ERR_OK
+               ? found
+               : (struct kv_range_result){ .n = 0 };
+}
+
+void stored_logins_add(struct call *call, struct span letters, struct span user)
+{
+    struct node *n = call->node;
+    const struct kv *kv = n->machine.kv;
+    struct span prefix = keys_prefix(KEYS_LOGIN);
+    struct span author = ARENA_JOIN(&n->turn, SPAN("server for "), user);
+    struct txn t = { .arena = &n->turn };
+    uint8_t hash[TOKEN_HASH], hex[2 * TOKEN_HASH];
+    struct buf b;
+    if (login_lifetime_ms(call) <= login_token_ttl_ms(n) ||
+        !machine_supports(&n->machine, FEATURE_0_5) ||
+        kv_count(kv, prefix, keys_prefix_end(KEYS_LOGIN)) >= LOGINS_STORED_MAX ||
+        kv_count_by_author(kv, prefix, author, LOGINS_OF_USER_MAX) >= LOGINS_OF_USER_MAX)
+        return;
+    const int64_t numbers[NUMBERS] = {
+        [EXPIRES_MS] = loop_wall_ms(n->loop) + login_lifetime_ms(call),
+        [LOG_INDEX] = (int64_t)n->machine.applied_index,
+        [REVISION] = kv_revision(kv),
+        [AUTH_REVISION] = (int64_t)auth_revision(n->machine.auth),
+        [CLUSTER] = cluster_of(n),
+        [PASSWORD] = password_of(n, user),
+    };
+    buf_open(&b, n->turn.alloc);
+    for (size_t i = 0; i < NUMBERS; i++)
+        buf_format(&b, "%lld ", (long long)numbers[i]);
+    buf_span(&b, user);
+    token_hash(letters, hash);
+    hex_encode(span_of(hash, sizeof(hash)), hex);
+    txn_put(&t, ARENA_JOIN(&n->turn, prefix, span_of(hex, sizeof(hex))), &b);
+    struct request r = txn_to_request(&t, true);
+    r.author = author;
+    enum err e = replica_propose(n, &r, NULL, 0);
+    if (e != ERR_OK)
+        slog(SLOG_WARN, "cannot store a login, which will end when this member restarts",
+             "error=%s", slog_quote(err_text(e)));
+}
+
+/* False after anything that has removed the token from the cache of a running member. A restored
+ * cluster has another ID, and may lack a logout. */
+static bool is_still_valid(struct node *n, const int64_t numbers[NUMBERS], struct span user)
+{
+    const struct kv_version *disabled = disabled_user_of(n, user).record;
+    return numbers[CLUSTER] == cluster_of(n) && auth_enabled(n->machine.auth) &&
+           (uint64_t)numbers[AUTH_REVISION] >= n->state.identity->logins.disabled_revision &&
+           auth_who(n->machine.auth, user) && numbers[PASSWORD] == password_of(n, user) &&
+           !(disabled && disabled->mod_revision > numbers[REVISION]);
+}
+
+static void load(struct node *n, const struct kv_version *record)
+{
+    struct logins *l = &n->state.identity->logins;
+    struct span hex = span_from(kv_key(record), keys_prefix(KEYS_LOGIN).len), user;
+    int64_t numbers[NUMBERS], now_ms = loop_now_ms(n->loop);
+    uint8_t hash[TOKEN_HASH];
+    if (l->key || hex.len != 2 * TOKEN_HASH || !hex_decode(hex, hash) ||
+        !parse(record, numbers, &user) || !is_still_valid(n, numbers, user) ||
+        token_cache_find(&l->simple, hash, now_ms) ||
+        token_revocation_time_ms(n, hash) == BEARER_ENDED)
+        return;
+    int64_t left_ms = numbers[EXPIRES_MS] - loop_wall_ms(n->loop);
+    if (left_ms > 0)
+        token_cache_add(&l->simple, hash, user, (uint64_t)numbers[LOG_INDEX],
+                        now_ms + (left_ms < l->session_ms ? left_ms : l->session_ms));
+}
+
+void stored_logins_reload(struct node *n)
+{
+    struct kv_range_result all = list_records(n);
+    for (size_t i = 0; i < all.n; i++)
+        load(n, all.items[i]);
+}
+
+/* A checkpoint can lie between a login and its record. */
+void stored_logins_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        if (!changes[i].now->tombstone &&
+            span_starts(kv_key(changes[i].now), keys_prefix(KEYS_LOGIN)))
+            load(n, changes[i].now);
+}
+
+void stored_logins_delete_expired(struct node *n)
+{
+    int64_t *due_ms = &n->state.identity->login_sweep_ms, numbers[NUMBERS];
+    struct txn t = { .arena = &n->turn };
+    struct span user;
+    if (loop_now_ms(n->loop) < *due_ms || !replica_is_caught_up_leader(n) ||
+        !replica_clock_is_trusted(n))
+        return;
+    struct kv_range_result all = list_records(n);
+    for (size_t i = 0; i < all.n && t.n_ops < TXN_MAX; i++)
+        if (!parse(all.items[i], numbers, &user) || numbers[EXPIRES_MS] <= loop_wall_ms(n->loop))
+            txn_delete(&t, kv_key(all.items[i]), SPAN_NONE);
+    bool proposed = t.n_ops && replica_propose_txn(n, &t) == ERR_OK;
+    *due_ms = loop_now_ms(n->loop) + (proposed ? 1000 : SWEEP_INTERVAL_MS);
+}
