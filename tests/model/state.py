@@ -54,6 +54,7 @@ class User(NamedTuple):
     disabled: bool = False
     holders: frozenset = frozenset()    # who has seen the key
     expires: bool = False
+    bound: bool = False     # The key has no secret, but takes an issuer's tokens.
 
 
 class Draft(NamedTuple):

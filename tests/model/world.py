@@ -13,6 +13,7 @@ from lib.node import WAIT_MIN_SECONDS, confman_bin, free_port
 from lib.projects import add_user, enable_auth
 from lib.seal import sealed_node
 from model.applications import start_application
+from model.issuer import ISSUER, SETTINGS
 from model.state import APPS, PROJECTS, Flag, State, User, is_flag
 
 FIRST_USERS = {
@@ -110,7 +111,8 @@ class Caller:
 
     def cli(self, *words, **options):
         words = [str(word) for word in words]
-        if self.token.startswith("cmk_"):   # Steps have full names, but a key selects its project.
+        if self.token.startswith(("cmk_", "eyJ")):
+            # Steps have full names, but a key selects its project.
             options.setdefault("project", "")
         for name, value in dict(options, dry_run=self.dry_run).items():
             if value is not None and value is not False:
@@ -202,6 +204,7 @@ class World(contextlib.ExitStack):
         for env in ("dev", "prod"):
             self.public_keys[env] = root.post("projects/shop/keys",
                                               dict(role="public", environment=env))["key"]
+        root.put("issuers/" + ISSUER, SETTINGS)
         root.put("service-accounts/tool", dict(roles=["reader"]))
         self.keep_token("tool", root.post("service-accounts/tool?action=key", {})["key"])
         m.users["tool"] = User(frozenset(["reader"]))

@@ -1,10 +1,12 @@
 """Importing this package fills the table of operations."""
-from model.operations import (access, configs, directories, emergencies,
+from model.operations import (access, bindings,
+                              configs, directories, emergencies,
                               flag_environments, flag_writes, flags,
                               large, public, restore, reviews, secrets, segments, settings,
                               shares, waiting)
 
-__all__ = ["access", "configs", "directories", "emergencies",
+__all__ = ["access", "bindings",
+           "configs", "directories", "emergencies",
            "flag_environments", "flag_writes", "flags",
            "large", "public", "restore", "reviews", "secrets", "segments", "settings",
            "shares", "waiting"]

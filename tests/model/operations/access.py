@@ -148,6 +148,7 @@ class Key(Step):
         old = m.users.pop(name, None)
         if (old is None) != (self.verb == "add"):
             raise Skip
+        m.refuse(self.verb == "rotate" and old.bound, "no secret")
         if self.verb != "remove":
             m.users[name] = User(frozenset([KEYS[name]]), old.life if old else m.epoch + 1,
                                  holders=frozenset([self.who]),
