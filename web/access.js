@@ -12,6 +12,7 @@ import {
   who,
   update,
 } from "./http.js";
+import { issuersCard, readIssuers } from "./issuers.js";
 import {
   addButton,
   banner,
@@ -69,7 +70,8 @@ export function access(view) {
   const body = h("div", { class: "stack" }),
     accounts = accountsCard(read);
   let users = [],
-    roles = [];
+    roles = [],
+    issuers = [];
   const give = (role) =>
     read()
       .then(() => giveAccess(users, role))
@@ -304,7 +306,11 @@ export function access(view) {
     const on = who().authentication;
     try {
       if (mayAll())
-        [{ users }, { roles }] = await Promise.all([get("/v1/users"), get("/v1/roles")]);
+        [{ users }, { roles }, issuers] = await Promise.all([
+          get("/v1/users"),
+          get("/v1/roles"),
+          readIssuers(),
+        ]);
       users = users.filter((x) => !x.name.startsWith(PROGRAMS));
       await accounts.read(roles);
       redraw(
@@ -340,6 +346,7 @@ export function access(view) {
               ),
             ],
         accounts,
+        mayAll() && issuersCard(issuers, read),
       );
     } catch (e) {
       redraw(body, card("", failure(e, "the users and roles", read)));

@@ -2,6 +2,7 @@
 import { GRACE, LASTS, ends, told } from "./accounts.js";
 import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
+import { bindingFields, readIssuers } from "./issuers.js";
 import { addButton, card, checkbox, cut, hint, input, padded, rowButton, select } from "./parts.js";
 import { labelled, mayManage, projectPath } from "./scope.js";
 
@@ -109,10 +110,11 @@ const originsField = (box) =>
   field("Origins", box, "Addresses with their scheme, separated by commas. Phones need none.");
 
 /** @type {(key: import("./scope.js").Key) => string} */
-function useOf({ role, environment, origins = [] }) {
+function useOf({ role, environment, origins = [], issuer, subject }) {
   const pages = origins.join(", ");
   if (role === "public") return `public in ${environment}, for ${pages || "no web page"}`;
   const use = environment ? `application in ${environment}` : "CI";
+  if (subject) return `${use}, for ${subject} of ${issuer}`;
   return pages ? `${use}, also for ${pages} until it is rotated` : use;
 }
 
@@ -136,9 +138,10 @@ export function keysCard(project, changed) {
     });
     if (!made) return;
     changed();
-    await told(made.name, made.key, made.role === "public");
+    if (made.key) await told(made.name, made.key, made.role === "public");
   }
-  function add() {
+  async function add() {
+    const binding = bindingFields(await readIssuers().catch(() => []), project.name);
     const use = select("", [...labelled(project, project.environments), ["", "CI"]], "?"),
       name = input(),
       origins = input(),
@@ -150,12 +153,14 @@ export function keysCard(project, changed) {
         field("For", use, "An application reads one environment. CI plans and applies changes."),
         mark,
         pages,
+        binding.nodes,
         field("Name", name, "Empty: the name of the environment, public-ENVIRONMENT, or ci"),
       ],
       "",
       () => ({
         ...(use.value ? { environment: use.value } : { role: "ci" }),
         ...(pages.hidden ? {} : { role: "public", origins: originsIn(origins) }),
+        ...binding.values(),
         name: name.value || undefined,
       }),
     );
@@ -197,7 +202,7 @@ export function keysCard(project, changed) {
       mayManage(project) && [
         role === "public" &&
           rowButton("Origins…", () => setOrigins(name, origins), `Origins of the key ${name}`),
-        rowButton("Rotate…", () => rotate(name), `Rotate the key ${name}`),
+        !key.subject && rowButton("Rotate…", () => rotate(name), `Rotate the key ${name}`),
         rowButton("Remove…", () => remove(name), `Remove the key ${name}`),
       ],
     );

@@ -13,7 +13,7 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
  *   members?: Member[], keys?: Key[]}} Project
  * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member
  * @typedef {{name: string, role: string, environment?: string, origins?: string[],
- *   expires_at_ms?: number}} Key
+ *   issuer?: string, subject?: string, expires_at_ms?: number}} Key
  */
 
 /** @type {(name: string) => string} */

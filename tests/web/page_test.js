@@ -37,6 +37,7 @@ const tests = {
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
   ...require("./projects_test.js"),
+  ...require("./issuers_test.js"),
   ...require("./deliveries_test.js"),
 };
 
