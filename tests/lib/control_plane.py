@@ -25,7 +25,7 @@ def program(name):
 
 
 class ControlPlane:
-    def __init__(self, endpoints, controllers, host="127.0.0.1", port=None):
+    def __init__(self, endpoints, controllers, host="127.0.0.1", port=None, issuer=None):
         self.folder = tempfile.mkdtemp(prefix="confman-kubernetes-")
         self.host, self.port, self.processes = host, port or free_port(), []
         self.context = ssl._create_unverified_context()  # its own throw-away certificate
@@ -47,7 +47,8 @@ class ControlPlane:
                  "--etcd-compaction-interval=1m", "--advertise-address=192.0.2.1",
                  "--cert-dir=" + self.folder, "--token-auth-file=" + self.path("tokens"),
                  "--authorization-mode=RBAC", "--service-cluster-ip-range=10.96.0.0/16",
-                 "--service-account-issuer=https://kubernetes.example",
+                 "--service-account-issuer=" + (issuer or "https://kubernetes.example"),
+                 *["--service-account-jwks-uri=%s/openid/v1/jwks" % issuer] * bool(issuer),
                  "--service-account-key-file=" + public,
                  "--service-account-signing-key-file=" + key)
         self.wait("the API server", lambda: self.ask("/readyz", raw=True) == b"ok")
