@@ -15,7 +15,7 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 
 /* ---- the three ways of a change: now, --draft and --rollout ---- */
 
-extern const struct cli_option opt_draft, opt_rollout, opt_wait, opt_parts;
+extern const struct cli_option opt_draft, opt_add_to, opt_rollout, opt_wait, opt_parts;
 /* True if the verb declares this very option, and not another one of the same name. */
 bool cli_verb_has_option(const struct options *o, const struct cli_option *option);
 /* Returns "draft" or "rollout" if the user chose that way, and otherwise NULL. */

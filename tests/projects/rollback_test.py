@@ -146,7 +146,7 @@ class HistoryTest(Case):
         for role in "owner", "developer":
             self.assertIn("--draft", self.roll_back(then, role=role, status=1).stderr)
         self.assertEqual(self.value("pool"), 2)
-        self.assertIn("cannot be in a draft",
+        self.assertIn("the draft of a rollback",
                       self.roll_back(then, "--draft", "--secrets", status=1).stderr)
         draft = json.loads(self.roll_back(then, "--draft", "--json", role="developer").stdout)
         for verb in "approve", "publish":

@@ -156,10 +156,8 @@ class TransactionTest(Case):
                 (400, self.root, "txn", many),
                 (413, self.root, "txn", [dict(good, data=dict(a="x" * 70000))]),
                 (412, self.root, "txn", [self.change(op="delete")]),
-                (400, self.root, "txn?as=draft", [good]),
                 (400, self.root, "txn?as=rollout", [good]),
                 (400, self.root, "txn?parts=true", [good]),
-                (400, self.root, "drafts", [good]),
                 (400, self.root, "rollouts", [good])):
             client.expect(status, "POST", path, dict(changes=[config, *changes]))
         self.root.expect(404, "GET", self.url)

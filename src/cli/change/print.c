@@ -104,7 +104,13 @@ static bool print_effective(const json_t *item)
 static void print_secret_versions(const json_t *item)
 {
     long long is = jsonr_get_integer(item, "version"), old = jsonr_get_integer(item, "restores");
-    if (!is)
+    const json_t *fields = json_object_get(item, "fields");
+    for (size_t i = 0; i < json_array_size(fields); i++)
+        printf("%s%s", i ? ", " : "  a new version with the fields ",
+               terminal_escape_single_line(json_string_value(json_array_get(fields, i))));
+    if (fields)
+        puts(json_array_size(fields) ? "" : "  a new version without fields");
+    else if (!is)
         puts("  its newest version is marked as deleted");
     else if (old)
         printf("  version %lld has the fields of version %lld\n", is, old);

@@ -7,6 +7,14 @@
 const struct cli_option opt_draft = { "draft", OPTION_FLAG,
                                       .text = "propose the change as a draft, for review",
                                       .excludes = "rollout now" };
+const struct cli_option opt_add_to = {
+    "add-to",
+    OPTION_NUMBER,
+    "ID",
+    .text = "add the change to this draft, so that they are published together",
+    .excludes = "rollout now",
+    .sends_zero = true
+};
 const struct cli_option opt_rollout = { "rollout", OPTION_FLAG,
                                         .text = "roll the change out in waves", .excludes = "now" };
 const struct cli_option opt_emergency = {
@@ -23,6 +31,8 @@ const char *cli_change_way(const struct options *o)
 {
     if (option_flag_if_declared(o, "rollout"))
         return "rollout";
+    if (cli_verb_has_option(o, &opt_add_to) && option_given(o, "add-to"))
+        return "draft";
     return cli_verb_has_option(o, &opt_draft) && option_flag(o, "draft") ? "draft" : NULL;
 }
 
@@ -82,6 +92,8 @@ int cli_submit_change(const struct options *o, struct buf *path, struct span bod
     json_t *answer;
     patient.patient = true; /* The server counts clients before it starts a rollout. */
     path_query(path, "as", cli_change_way(o));
+    if (cli_verb_has_option(o, &opt_add_to) && option_given(o, "add-to"))
+        buf_format(path, "&add_to=%lld", (long long)option_number(o, "add-to"));
     if (o->dry_run && !span_contains(buf_all(path), SPAN("dry_run=")))
         path_query(path, "dry_run", "true");
     int status = door_read(&patient, "POST", path, body, &answer);

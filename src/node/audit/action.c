@@ -190,7 +190,13 @@ static void add_list(struct action *a, const struct jdoc *list, struct span envi
         struct span kind = jdoc_get_text(x, "kind"), name = jdoc_get_text(x, "key");
         struct span own = jdoc_get_text(x, "environment");
         bool flag = span_is(kind, "flag"), schema = span_is(kind, "schema");
-        if (flag || !kind.len || span_is(kind, "config"))
+        struct span space = jdoc_get_text(x, "namespace");
+        if (span_is(kind, "secret"))
+            action_add_key(a,
+                           secret_store_key(space.len ? space : SPAN(SECRET_NAMESPACE),
+                                            jdoc_get_text(x, "path"), a->arena),
+                           SPAN_NONE, false);
+        else if (flag || !kind.len || span_is(kind, "config"))
             add_object(a, flag ? "flag" : "config", name, own.len ? own : environment,
                        project_name_of(name));
         else

@@ -176,7 +176,7 @@ static void committed(struct call_request *request, const struct reply *reply)
         return;
     }
     const struct change_set *c = call->rest->change;
-    for (size_t i = 0; c->secrets && i < c->n; i++)
+    for (size_t i = 0; (c->secrets || c->draft) && i < c->n; i++)
         call->node->metrics.secrets_written += change_is_of_secret(&c->items[i]);
     call->node->metrics.changes_written++;
     rest_respond_change_applied(call->rest, call->node->machine.kv, reply, &call->arena, &a);

@@ -1,6 +1,7 @@
 /* Seals the secrets that a transaction or a project's rollback writes together with other keys. */
 #include "api/rest/change/transaction.h"
-#include "core/config/restore/secret_change.h"
+#include "core/config/change/draft_approvals.h"
+#include "core/config/restore/secret_draft.h"
 #include "node/secrets/secret_int.h"
 
 /* A dry run must not create a namespace's first key, so it encrypts with this one. Its records are
@@ -32,7 +33,8 @@ static enum err refuse(struct sealing *s, enum err e, const char *why)
     return e;
 }
 
-/* As with a single write, the caller must be able to read the secret too. */
+/* As with a single write, the caller must be able to read the secret too. The permission to propose
+ * is checked with the draft's other changes. */
 static enum err authorize(struct sealing *s, struct span key)
 {
     struct request put = { .type = REQUEST_PUT, .put.key = key };
@@ -40,6 +42,10 @@ static enum err authorize(struct sealing *s, struct span key)
     enum err e = config_authorize_read(s->set->world, key, SPAN_NONE);
     if (e == ERR_OK)
         e = config_authorize(s->set->world, &put);
+    if (s->change->op == SECRET_CHANGE_PROPOSE) {
+        put.author = draft_caller(s->set->world);
+        e = ERR_OK;
+    }
     s->user = put.author;
     if (e == ERR_OK && call_policy_denies(s->call->node, put.author, &access))
         e = ERR_PERMISSION_DENIED;
@@ -102,6 +108,50 @@ static enum err seal_put(struct sealing *s)
     return e;
 }
 
+/* The draft holds a record with only the new version. Whether a login is that of a rotated secret
+ * must not be told to somebody who may not reveal it. */
+static enum err seal_proposal(struct sealing *s)
+{
+    struct node *n = s->call->node;
+    struct buf data;
+    if (secrets_is_rotated(n, &s->ask))
+        return refuse(s, ERR_DATABASE_CONFLICT, SECRET_IS_ROTATED);
+    s->secret = (struct secret){ .created_ms = s->secret.created_ms };
+    s->settings = (struct secret_settings){ 0 };
+    buf_open(&data, &n->alloc);
+    jdoc_write(s->change->data, &data);
+    enum err e = add_version(s, buf_all(&data));
+    if (e == ERR_OK)
+        change_set_warn(s->set, secrets_describe_drops(n, &s->ask, buf_all(&data)));
+    buf_close_wiped(&data);
+    return e;
+}
+
+static enum err peek_record(void *context, struct span key, struct span record, struct span *data)
+{
+    struct node *n = ((struct call *)context)->node;
+    struct secret_ask a = ask_for_key(key);
+    struct secret s;
+    enum err e = secret_read(record, &s);
+    const struct secret_version *v = secret_find(&s, 0);
+    if (e != ERR_OK || !secrets_is_readable(n, v))
+        return e != ERR_OK ? e : ERR_SECRET_NOT_FOUND;
+    return v->key ? secrets_decrypt_version(n, &a, v, data)
+                  : secrets_open_data(n, &a, v, dry_run_key, data);
+}
+
+static enum err seal_held(struct sealing *s)
+{
+    struct node *n = s->call->node;
+    struct span data, key = secret_store_key(s->ask.name_space, s->ask.path, &n->turn);
+    enum err e = peek_record(s->call, key, s->change->held, &data);
+    if (e != ERR_OK)
+        return e;
+    e = add_version(s, data);
+    cipher_wipe((void *)(uintptr_t)data.data, data.len);
+    return e;
+}
+
 static enum err seal_deletion(struct sealing *s)
 {
     struct node *n = s->call->node;
@@ -149,6 +199,8 @@ static enum err change_record(struct sealing *s)
         return refuse(s, ERR_PRECONDITION,
                       arena_format(&n->turn, "it has version %lld, and not that of if_version",
                                    (long long)s->secret.current));
+    if (x->op == SECRET_CHANGE_PROPOSE || x->op == SECRET_CHANGE_PUBLISH)
+        return x->op == SECRET_CHANGE_PROPOSE ? seal_proposal(s) : seal_held(s);
     if (x->op != SECRET_CHANGE_RESTORE)
         return x->op == SECRET_CHANGE_PUT ? seal_put(s) : seal_deletion(s);
     if (secrets_is_readable(n, newest)
@@ -168,7 +220,8 @@ static enum err seal(void *context, struct change_set *c, const struct secret_ch
     struct sealing s = { context, c, change, .ask = ask_for_key(x->key) };
     struct node *n = s.call->node;
     const struct kv_version *stored = secrets_store_get(n, x->key);
-    s.ask.verb = change->data || change->old.number ? SECRET_PUT : SECRET_DELETE;
+    s.ask.verb =
+        change->data || change->old.number || change->held.len ? SECRET_PUT : SECRET_DELETE;
     s.ask.reason = c->log;
     s.ask.has_check = change->has_check;
     s.ask.check = change->check;
@@ -179,7 +232,7 @@ static enum err seal(void *context, struct change_set *c, const struct secret_ch
         e = secret_read(kv_value(stored), &s.secret);
     if (e == ERR_OK)
         e = change_record(&s);
-    if (e == ERR_OK && s.writes && !c->dry_run)
+    if (e == ERR_OK && s.writes && !c->dry_run && change->op != SECRET_CHANGE_PROPOSE)
         e = audit_announce_write(s.call, x->key);
     *why = s.why;
     if (e != ERR_OK || !s.writes)
@@ -192,19 +245,6 @@ static enum err seal(void *context, struct change_set *c, const struct secret_ch
     return ERR_OK;
 }
 
-static enum err peek_record(void *context, struct span key, struct span record, struct span *data)
-{
-    struct node *n = ((struct call *)context)->node;
-    struct secret_ask a = ask_for_key(key);
-    struct secret s;
-    enum err e = secret_read(record, &s);
-    const struct secret_version *v = secret_find(&s, 0);
-    if (e != ERR_OK || !secrets_is_readable(n, v))
-        return e != ERR_OK ? e : ERR_SECRET_NOT_FOUND;
-    return v->key ? secrets_decrypt_version(n, &a, v, data)
-                  : secrets_open_data(n, &a, v, dry_run_key, data);
-}
-
 /* ---- before the change is planned ---- */
 
 struct preparation {
@@ -212,15 +252,18 @@ struct preparation {
     void (*resume)(struct call *call, const struct reply *reply);
 };
 
-/* Returns true if it has started the write of an encryption key. Only a caller who may write the
- * secret makes the server create one. */
+/* Returns true if it has started the write of an encryption key. Only a caller who may write or
+ * propose the secret makes the server create one. */
 static bool creates_key(struct call *call, struct span secret, enum err *e)
 {
     struct key_ring ring = ring_of_namespace(call->node, ask_for_key(secret).name_space);
     const struct change_set *c = call->rest->change;
     struct request put = { .type = REQUEST_PUT, .put.key = secret };
-    if (c->dry_run || c->as || c->in_parts || secrets_store_get(call->node, ring.at) ||
-        config_authorize(call->rest->world, &put) != ERR_OK)
+    bool proposes = c->draft || (c->as == CHANGE_AS_DRAFT && c->list);
+    if (c->dry_run || (c->as && !proposes) || c->in_parts || secrets_store_get(call->node, ring.at))
+        return false;
+    if (config_authorize(call->rest->world, &put) != ERR_OK &&
+        !(proposes && secret_draft_member_may(call->rest->world, SPAN_NONE, secret, true)))
         return false;
     if (seal_ensure_root_key(call, e))
         return true;
@@ -242,7 +285,7 @@ static void prepare(struct call_request *request)
     enum err e = !machine_supports(&n->machine, FEATURE_0_5) ? ERR_LEVEL
                  : !seal_is_unsealed(n)                      ? ERR_SEALED
                                                              : audit_permits_secrets(n);
-    for (size_t i = 0; i < c->secrets->n_namespaces && e == ERR_OK; i++)
+    for (size_t i = 0; c->secrets && i < c->secrets->n_namespaces && e == ERR_OK; i++)
         if (creates_key(call, c->secrets->first_keys[i], &e))
             return;
     if (e != ERR_OK) {
@@ -264,11 +307,19 @@ static void key_created(struct call_request *request, const struct reply *reply)
     call_resume(request);
 }
 
+/* True if the request needs the values that a stored draft holds. */
+static bool uses_held_secrets(struct call *call)
+{
+    const struct change_set *c = call->rest->change;
+    int64_t id = c->draft && c->draft->verb == DRAFT_PUBLISH ? c->draft->id : c->adds_to;
+    return id && draft_holds_secrets(call->node->machine.kv, id, &call->arena);
+}
+
 void secrets_prepare_change(struct call *call, const struct reply *reply,
                             void (*resume)(struct call *call, const struct reply *reply))
 {
     static const struct call_ops ops = { .run = prepare, .committed = key_created };
-    if (reply->err != ERR_OK || !call->rest->change->secrets) {
+    if (reply->err != ERR_OK || !(call->rest->change->secrets || uses_held_secrets(call))) {
         resume(call, reply);
         return;
     }

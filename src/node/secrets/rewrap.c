@@ -16,6 +16,7 @@
  * After the home has moved, a rotation waits until at least half of the regions know the new home.
  * It could otherwise overwrite a GLOBAL_QUORUM write that has not arrived yet. */
 #include "base/format.h"
+#include "core/config/restore/secret_draft.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
@@ -215,6 +216,61 @@ static bool rewrap_secret(struct rewrap_pass *p, const struct key_ring *ring,
     return true;
 }
 
+/* Rewraps the values that one draft holds. Returns true if one still used an older key. */
+static bool rewrap_draft(struct node *n, const struct key_ring *ring, const struct kv_version *v)
+{
+    struct span root = secret_store_key(ring->name, SPAN_NONE, &n->turn), rest = kv_value(v);
+    struct txn t = { .arena = &n->turn };
+    struct held_secret held;
+    struct buf all, one;
+    struct secret s;
+    bool found = false, failed = false;
+    buf_open(&all, n->turn.alloc);
+    buf_open(&one, n->turn.alloc);
+    while (held_secret_next(&rest, &held)) {
+        enum err e = span_starts(held.key, root) ? secret_read(held.record, &s) : ERR_NOT_FOUND;
+        if (e == ERR_OK)
+            e = rewrap_versions(n, ring, span_from(held.key, root.len), &s);
+        if (e == ERR_OK) {
+            buf_reset(&one);
+            secret_write(&s, &one);
+            held.record = buf_all(&one);
+        }
+        found |= e == ERR_OK;
+        failed |= e != ERR_OK && e != ERR_NOT_FOUND;
+        held_secret_write(&held, &all);
+    }
+    buf_close(&one);
+    n->metrics.secrets_rewrap_failed += failed;
+    txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
+    txn_require_unchanged(&t, n->machine.kv, ring->at);
+    txn_put(&t, kv_key(v), &all);
+    if (found && replica_propose_txn(n, &t) == ERR_OK)
+        replica_add_to_metric_on_commit(n, &n->metrics.secrets_rewrapped, 1);
+    return found || failed;
+}
+
+/* Returns true if a draft still holds a value that uses an older key. */
+static bool rewrap_drafts(struct rewrap_pass *p, const struct key_ring *ring)
+{
+    struct kv_range range = { .key = keys_prefix(KEYS_DRAFT),
+                              .range_end = keys_prefix_end(KEYS_DRAFT) };
+    struct kv_range_result all;
+    size_t start = draft_key(&p->n->turn, 0, "").len;
+    bool found = false;
+    enum err e = kv_range(p->n->machine.kv, &range, &p->n->turn, &all);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < all.n && !(found && p->bytes >= REWRAP_BYTES); i++) {
+        struct span key = kv_key(all.items[i]);
+        if (key.len > start && span_is(span_from(key, start), SECRET_DRAFT_SUFFIX) &&
+            rewrap_draft(p->n, ring, all.items[i])) {
+            p->bytes += all.items[i]->value_size;
+            found = true;
+        }
+    }
+    return found;
+}
+
 static void drop_older_keys(struct node *n, struct span at, const struct secret_keys *keys)
 {
     struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
@@ -269,7 +325,7 @@ static void rewrap_namespace(struct rewrap_pass *p, const struct key_ring *r,
         buf_span(&w->next, from);
         return;
     }
-    if (!w->found)
+    if (!w->found && !rewrap_drafts(p, r))
         drop_older_keys(n, r->at, keys);
     w->found = 0; /* repeat until a pass finds nothing */
 }

@@ -229,6 +229,18 @@ bool secrets_check_fields(struct call *call, struct span data)
     return allowed;
 }
 
+const char *secrets_describe_drops(struct node *n, const struct secret_ask *a, struct span data)
+{
+    struct replacement r;
+    replacement_open(&r, n, a->name_space, a->path, data);
+    replacement_close(&r);
+    return r.drops ? arena_format(&n->turn,
+                                  "a proposed secret lacks %zu field%s of its present version, "
+                                  "which publishing drops",
+                                  r.drops, r.drops == 1 ? "" : "s")
+                   : NULL;
+}
+
 bool secrets_data_breaks_reference(struct node *n, struct span name_space, struct span path,
                                    struct span data)
 {

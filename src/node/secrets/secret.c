@@ -1,7 +1,8 @@
 /* Executes requests on secrets, namespace settings and the seal, for both the REST API and the
  * Vault API. */
 #include "base/text.h"
-#include "core/project/project.h"
+#include "core/config/restore/secret_draft.h"
+#include "core/project/words.h"
 #include "core/region/table/table.h"
 #include "node/secrets/secret_int.h"
 #include "api/rest/secret/secret.h"
@@ -831,7 +832,16 @@ static const char *explain_denial(const struct call_request *request)
     struct project_role role;
     bool member = a->verb == SECRET_PUT &&
                   project_role_of(call->node->machine.auth, request->user, a->name_space, &role);
-    return member ? secrets_folder_error(call) : NULL;
+    const char *why = member ? secrets_folder_error(call) : NULL;
+    if (why || !member || role.kind != PROJECT_DEVELOPER || a->rolls_back)
+        return why;
+    struct project p;
+    const struct project_environment *e = secret_find_environment(
+        call->node->machine.kv, call->rest->request.range.key, &call->arena, &p);
+    return e && e->reviewed
+               ? project_denial_text(role, "change a secret of a reviewed environment",
+                                     "this needs a draft (--draft), or an approver", &call->arena)
+               : NULL;
 }
 
 /* A failed read has the error text of REST in gRPC too, like any other read of the store. */

@@ -146,6 +146,8 @@ bool secrets_check_effect(struct call *call, struct secret *s, const struct secr
                           struct secret_ask *a);
 bool secrets_check_deletion(struct call *call);
 bool secrets_check_fields(struct call *call, struct span data); /* for a new version */
+/* Returns a warning if a draft's `data` lacks fields of the newest version, or NULL. */
+const char *secrets_describe_drops(struct node *n, const struct secret_ask *a, struct span data);
 
 /* ---- rotated.c ---- */
 

@@ -205,7 +205,8 @@ size_t change_write_page(struct jsonw *w, const struct change_set *c, size_t fir
          i++) {
         budget = (struct diff_budget){ CHANGE_OPS_TOLD_MAX, budget.steps };
         begin_item(w, &c->items[i]);
-        sides_write(w, c, kv, &c->items[i], earlier, &budget, arena);
+        if (!change_is_of_secret(&c->items[i]))
+            sides_write(w, c, kv, &c->items[i], earlier, &budget, arena);
         secret_refs_write_new(w, c->world, kv, &c->items[i], arena);
         jsonw_object_end(w);
     }
@@ -352,6 +353,8 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
 {
     struct change_set *c = call->change;
     const char *unfit = change_check_way(call);
+    if (!unfit && c->secrets && c->as)
+        change_propose_list(call, arena);
     *writes = false;
     c->world = call->world;
     c->consent = &call->consent;

@@ -61,6 +61,9 @@ const char *change_check_rollback(const struct rest_call *call, const struct cha
  * (call->rollout), with the planned changes of call->change. */
 enum err change_convert_request(struct rest_call *call, struct arena *arena,
                                 const char **detail) MUST_CHECK;
+/* Makes a transaction the proposal of its own list. Its secrets cannot be planned first, because
+ * the caller may be unable to write them. */
+void change_propose_list(struct rest_call *call, struct arena *arena);
 
 /* ---- service/change.c ---- */
 

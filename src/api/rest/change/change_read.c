@@ -140,6 +140,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return read_yes(a, value, &a->call->consent.confirmed);
     if (span_is(name, "force"))
         return read_yes(a, value, &a->call->consent.forced);
+    if (a->call->route == ROUTE_TXN && span_is(name, "add_to")) {
+        *a->detail = "add_to must be the number of a draft";
+        return query_parse_int(value, 1, INT64_MAX, &a->c->adds_to);
+    }
     if (!a->c->draft && change_is_way_parameter(name))
         return change_read_way(a->c, name, value, a->detail);
     if (a->call->route != ROUTE_DRAFTS && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
@@ -169,11 +173,13 @@ static enum err take_pair(void *context, struct span name, struct span value)
 void change_read_first(struct rest_call *call, struct arena *arena)
 {
     struct change_set *c = call->change;
-    size_t n = c->n_faults ? 0 : c->n < KV_OPS_MAX ? c->n : KV_OPS_MAX;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, n + 1);
-    for (size_t i = 0; i < n; i++)
-        ops[i] = (struct kv_op){ .type = KV_OP_RANGE,
-                                 .range = { .key = c->items[i].key, .keys_only = true } };
+    size_t n = 0, count = c->n_faults ? 0 : c->n < KV_OPS_MAX ? c->n : KV_OPS_MAX;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, count + 1);
+    bool proposes = c->draft || c->as == CHANGE_AS_DRAFT; /* It then need not read a secret. */
+    for (size_t i = 0; i < count; i++)
+        if (!proposes || !change_is_of_secret(&c->items[i]))
+            ops[n++] = (struct kv_op){ .type = KV_OP_RANGE,
+                                       .range = { .key = c->items[i].key, .keys_only = true } };
     call->request.type = REQUEST_TXN;
     call->request.serializable = false;
     call->request.txn = (struct kv_txn){ .success = ops, .n_success = n };

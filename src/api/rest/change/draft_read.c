@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "base/time.h"
 #include "core/config/change/directory.h"
+#include "core/config/restore/secret_change.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */
 
@@ -49,6 +50,7 @@ static enum err read_proposal(struct change_set *c, struct jdoc *body, struct ar
     *detail = "/changes: must be an array of changes, as of /v1/txn";
     if (!jdoc_is(c->list, JDOC_ARRAY))
         return ERR_BAD_REQUEST;
+    secret_writes_open_if_listed(c, arena);
     *detail = DRAFT_LIMIT_MESSAGE;
     return c->list->n > DRAFT_CHANGES_MAX ? ERR_CHANGES : ERR_OK;
 }

@@ -5,6 +5,7 @@
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/restore/emergency.h"
+#include "core/config/restore/secret_draft.h"
 #include "core/project/project.h"
 
 /* What a list has of it too. */
@@ -287,6 +288,12 @@ struct hidden_draft {
     struct hidden_draft *next;
 };
 
+static bool may_see_key(const struct config_callbacks *world, struct span key)
+{
+    return config_caller_may_read(world, key) ||
+           secret_draft_member_may(world, SPAN_NONE, key, false);
+}
+
 /* Loads a draft. Returns false, and fills in `why`, if the caller is not allowed to read it. */
 static bool load_if_readable(const struct rest_call *call, const struct kv *kv, struct draft *d,
                              struct hidden_draft *why, struct arena *scratch)
@@ -302,7 +309,7 @@ static bool load_if_readable(const struct rest_call *call, const struct kv *kv, 
     draft_parse_changes(&c, d, scratch);
     for (size_t i = 0; i < c.n && !why->denied_key.len; i++)
         if (c.items[i].key.len <= DENIED_KEY_MAX &&
-            !config_caller_may_read(c.world, c.items[i].key))
+            !may_see_key(c.world, c.items[i].key))
             why->denied_key = c.items[i].key;
     return false;
 }
@@ -326,7 +333,7 @@ static bool is_still_hidden(const struct rest_call *call, const struct hidden_dr
         *known = (*known)->next;
     const struct hidden_draft *h = *known;
     return h && h->id == id && h->revision == revision &&
-           (h->malformed || !config_caller_may_read(call->world, h->denied_key));
+           (h->malformed || !may_see_key(call->world, h->denied_key));
 }
 
 static bool changes_project(const struct draft *d, struct span project)
@@ -376,7 +383,7 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         }
         /* Another team's draft nearly always shows that in its first change. */
         struct span first = draft_peek_first_key(v, &scratch);
-        if (first.len && !config_caller_may_read(call->world, first)) {
+        if (first.len && !may_see_key(call->world, first)) {
             skipped += l->final ? 0 : PEEK_COST_BYTES;
             continue;
         }

@@ -8,7 +8,7 @@
 #include "api/rest/change/transaction.h"
 #include "base/format.h"
 #include "base/text.h"
-#include "core/config/restore/secret_change.h"
+#include "core/config/restore/secret_draft.h"
 
 bool change_is_way_parameter(struct span name)
 {
@@ -41,6 +41,20 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
     return c->as || span_is(value, "now") ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+static const char *check_way_of_secrets(const struct rest_call *call)
+{
+    const struct change_set *c = call->change;
+    if (c->in_parts)
+        return "secrets cannot be written in parts; change them separately";
+    if (c->draft || (!c->as && !call->consent.as_draft))
+        return NULL;
+    if (c->as != CHANGE_AS_DRAFT || call->route != ROUTE_TXN)
+        return SECRET_CHANGE_NOT_NOW;
+    if (call->flag_switch || c->if_plan.len)
+        return "a draft with secrets takes no if_plan, and only sets or deletes flags";
+    return c->list->n > SECRET_DRAFT_CHANGES_MAX ? SECRET_DRAFT_LIMIT_MESSAGE : NULL;
+}
+
 const char *change_check_way(const struct rest_call *call)
 {
     const struct change_set *c = call->change;
@@ -52,10 +66,10 @@ const char *change_check_way(const struct rest_call *call)
         return "a draft or a rollout is one change, so it excludes parts=true";
     if (c->as && c->services)
         return "changes of services cannot be in a draft or a rollout; send them separately";
-    if (c->secrets && (c->as || call->consent.as_draft))
-        return SECRET_CHANGE_NOT_NOW;
-    if (c->secrets && c->in_parts)
-        return "secrets cannot be written in parts; change them separately";
+    if (c->adds_to && c->as != CHANGE_AS_DRAFT)
+        return "add_to names a draft, so it needs as=draft";
+    if (c->secrets && check_way_of_secrets(call))
+        return check_way_of_secrets(call);
     if (c->as == CHANGE_AS_ROLLOUT && call->consent.now)
         return "now=true skips a rollout, so it excludes as=rollout";
     return NULL;
@@ -119,6 +133,13 @@ enum err change_list_items(const struct change_set *c, bool pinned, struct arena
     return e == ERR_OK && (*out)->n != c->n ? ERR_BODY_NOT_JSON : e;
 }
 
+static struct span name_of_item(const struct jdoc *item, struct arena *arena)
+{
+    return span_is(jdoc_get_text(item, "kind"), "secret")
+               ? ARENA_JOIN(arena, SPAN("secret "), jdoc_get_text(item, "path"))
+               : jdoc_get_text(item, "key");
+}
+
 /* Returns a title such as "Roll back shop/workers and 2 more in prod". */
 static struct span make_title(const struct rest_call *call, const struct change_set *c,
                               struct arena *arena)
@@ -142,7 +163,7 @@ static struct span make_title(const struct rest_call *call, const struct change_
                        : c->list->n > 1                      ? "Change"
                                                              : "Set";
     struct span title = arena_format_span(
-        arena, "%s %.*s%s%s%.*s", verb, SPAN_ARG(jdoc_get_text(first, "key")),
+        arena, "%s %.*s%s%s%.*s", verb, SPAN_ARG(name_of_item(first, arena)),
         c->list->n > 1 ? arena_format(arena, " and %u more", c->list->n - 1) : "",
         same ? " in " : "", same ? (int)c->environment.len : 0, (const char *)c->environment.data);
     return utf8_truncate(title, DRAFT_TITLE_MAX);
@@ -162,13 +183,27 @@ static void become_rollout(struct rest_call *call, struct change_set *c, struct 
 static void become_draft(struct rest_call *call, struct change_set *c,
                          const struct change_set *planned, struct arena *arena)
 {
-    call->route = planned->proposal && planned->proposal->id ? ROUTE_DRAFT : ROUTE_DRAFTS;
     call->consent.as_draft = c->dry_run; /* A dry run then reports the approvals that it needs. */
     c->draft = ARENA_NEW(arena, struct draft_request);
     c->draft->verb = DRAFT_PROPOSE;
     if (planned->proposal)
         *c->draft = *planned->proposal;
-    c->draft->title = planned->title.len ? planned->title : make_title(call, c, arena);
+    if (planned->adds_to)
+        *c->draft =
+            (struct draft_request){ .verb = DRAFT_EDIT, .id = planned->adds_to, .adds = true };
+    call->route = c->draft->id ? ROUTE_DRAFT : ROUTE_DRAFTS;
+    c->draft->title =
+        planned->title.len || planned->adds_to ? planned->title : make_title(call, c, arena);
+}
+
+void change_propose_list(struct rest_call *call, struct arena *arena)
+{
+    struct change_set *c = call->change;
+    become_draft(call, c, c, arena);
+    c->as = CHANGE_NOW;
+    c->title = SPAN_NONE;
+    c->adds_to = 0;
+    c->gathers = false;
 }
 
 enum err change_convert_request(struct rest_call *call, struct arena *arena, const char **detail)

@@ -83,7 +83,7 @@ static const char *find_way(const struct rest_call *call, const struct change_se
     return e == ERR_PERMISSION_DENIED && writable ? NULL : "draft";
 }
 
-/* No draft takes secrets, but the preview of a rollback still shows what differs. */
+/* The draft of a rollback takes no secrets, but its preview still shows what differs. */
 static bool is_rollback_with_secrets(const struct change_set *c)
 {
     return c->secrets && c->project;

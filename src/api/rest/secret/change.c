@@ -4,6 +4,11 @@
 
 void rest_write_secret_change(struct jsonw *w, const struct change *x)
 {
+    if (x->fields) {
+        jsonw_name(w, "fields");
+        config_write_jdoc_as_json(w, x->fields);
+        return;
+    }
     jsonw_put_number_if_set(w, "version", secret_record_version(x->value));
     jsonw_put_number_if_set(w, "restores", x->restores);
 }

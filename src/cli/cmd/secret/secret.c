@@ -120,7 +120,8 @@ static bool reads_input_once(const struct options *o)
     return readers <= 1;
 }
 
-static int put_body(const struct options *o, struct cli_request *r)
+/* Appends the fields that the arguments give, as a JSON object. */
+static int write_data(const struct options *o, struct buf *out)
 {
     json_t *data = NULL;
     int status = EXIT_DONE;
@@ -136,11 +137,49 @@ static int put_body(const struct options *o, struct cli_request *r)
         data = json_object();
     for (int i = 2; status == EXIT_DONE && i < o->n_args && !gives_object(o); i++)
         status = add_word(o, data, o->args[i]);
-    buf_text(&r->body, "{\"data\":");
     if (status == EXIT_DONE)
-        jsonr_write_lossless(data, &r->body);
-    buf_text(&r->body, "}");
+        jsonr_write_lossless(data, out);
     json_decref(data);
+    return status;
+}
+
+static int put_body(const struct options *o, struct cli_request *r)
+{
+    buf_text(&r->body, "{\"data\":");
+    int status = write_data(o, &r->body);
+    buf_text(&r->body, "}");
+    return status;
+}
+
+static int run_put(const struct options *o, struct arena *arena)
+{
+    const char *version = option_text(o, "version");
+    struct buf path, body;
+    struct jsonw w;
+    int64_t number = 0;
+    if (!cli_change_way(o))
+        return request_run(o, arena);
+    if (version && !options_number(version, &number))
+        return cli_error(EXIT_USAGE, "secret put: --version must be a number");
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, "/v1/txn");
+    path_query(&path, "force", option_flag(o, "force") ? "true" : NULL);
+    jsonw_open(&w, &body);
+    jsonw_array(&w);
+    jsonw_object(&w);
+    jsonw_put_string(&w, "kind", "secret");
+    jsonw_put_string_if_set(&w, "namespace", option_text(o, "namespace"));
+    jsonw_put_string(&w, "path", o->args[1]);
+    if (version)
+        jsonw_put_number(&w, "if_version", number);
+    buf_text(&body, ",\"data\":");
+    int status = write_data(o, &body);
+    buf_text(&body, "}]");
+    if (status == EXIT_DONE)
+        status = cli_submit_change(o, &path, buf_all(&body));
+    buf_close_wiped(&body);
+    buf_close(&path);
     return status;
 }
 
@@ -518,12 +557,12 @@ static const struct cli_verb secret_verbs[] = {
       .path = "/v1/secrets/$1*?namespace&version&reason", .print = print_data,
       .text = "print a secret",
       .options = { &opt_folder, &opt_namespace, &opt_version, &opt_field, &opt_reason } },
-    { "put PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 }, .method = "PUT",
+    { "put PATH NAME=VALUE...", VERB_WRITES, run_put, .names = { NAMES_SECRET, .arg = 1 }, .method = "PUT",
       .path = "/v1/secrets/$1*?namespace&version&force", .prepare = put_body,
       .print = print_written,
       .text = "write a new version. NAME=- reads one value from standard input; a single - reads a "
               "JSON object",
-      .options = { &opt_folder, &opt_namespace, &opt_file, &opt_put_version, &opt_put_force },
+      .options = { &opt_folder, &opt_namespace, &opt_file, &opt_put_version, &opt_put_force, &opt_draft, &opt_add_to },
       .would = "write a new version of secret $1" },
     { "patch PATH NAME=VALUE...", VERB_WRITES, .names = { NAMES_SECRET, .arg = 1 },
       .method = "POST", .path = "/v1/secrets/$1*?action=patch&namespace&version&force",

@@ -9,6 +9,7 @@
 #include "core/config/change/share.h"
 #include "core/config/project.h"
 #include "core/config/restore/emergency.h"
+#include "core/config/restore/secret_draft.h"
 
 #define OLD_LIMITS_MESSAGE                                                                         \
     "until all members are upgraded, a draft can have 10,000 changes, of 4 MiB in total"
@@ -68,6 +69,7 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
 {
     c->list = d->changes;
     c->list_at = "/changes";
+    c->of_draft = true;
     c->environment = d->environment;
     c->log = d->log;
     c->ignores_values = d->restores;
@@ -76,9 +78,15 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
 
 struct span draft_version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
 {
-    size_t n = number_text(v ? (double)kv_get_cumulative_version_number(v) : 0, out);
+    struct secret s;
+    /* A rotation of the namespace's key rewrites a secret's record, but changes no secret. */
+    if (!v || !span_starts(kv_key(v), SPAN(SECRET_ROOT)) || secret_read(kv_value(v), &s) != ERR_OK) {
+        s.current = v ? kv_get_cumulative_version_number(v) : 0;
+        s.updated_ms = v ? kv_updated_ms(v) : 0;
+    }
+    size_t n = number_text((double)s.current, out);
     out[n++] = '@';
-    return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
+    return span_of(out, n + number_text((double)s.updated_ms, out + n));
 }
 
 /* Keys replicated between regions can arrive in any order, so they are ordered by their hybrid
@@ -172,6 +180,8 @@ void draft_put_state(struct change_set *c, const struct draft *d, enum draft_sta
     if (d->state == DRAFT_SCHEDULED && (state != DRAFT_SCHEDULED || at_ms != d->at_ms))
         draft_add_delete(c, due_key(arena, d->at_ms, d->id));
     add_put(c, draft_key(arena, d->id, "/state"), &b, arena);
+    if (state == DRAFT_PUBLISHED || state == DRAFT_REJECTED)
+        draft_drop_secrets(c, d, arena);
     if (state == DRAFT_SCHEDULED) {
         struct kv_put due = { due_key(arena, at_ms, d->id), SPAN("{}"), .type = KV_JSON };
         add_op(c, (struct kv_op){ .type = KV_OP_PUT, .put = due });
@@ -486,7 +496,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
                     struct arena *arena, struct change_outcome *out)
 {
     int64_t id = old ? old->id : next_number(c, kv, 0, arena);
-    change_set_parse_new_items(c, kv, arena);
+    draft_parse_proposal(c, old, kv, arena);
     check_may_propose(c, arena);
     if (!c->n && !c->n_faults)
         draft_add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
@@ -494,11 +504,13 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
         check_editable(c, old, kv, arena);
     else
         check_share(c, kv, arena);
+    struct span secrets = draft_hold_secrets(c, old, kv, arena);
     c->ignores_values = draft_mark_restorations(c, id, kv, arena);
     if (!c->n_faults && !validate_proposal(c, kv, arena, out))
         return;
     if (!c->n_faults) {
         put_record(c, id, old, kv, arena);
+        draft_put_secrets(c, id, secrets, kv, arena);
         if (old)
             draft_require_unchanged(c, old, arena);
         else
@@ -778,6 +790,11 @@ void draft_perform_action(struct change_set *c, const struct kv *kv, struct aren
 {
     struct draft d;
     c->n = c->n_ops = c->n_guards = c->n_faults = 0;
+    if (c->draft->given) {
+        c->list = c->draft->given;
+        c->environment = c->draft->given_environment;
+    }
+    c->draft->given_environment = c->environment;
     if (c->draft->verb == DRAFT_PROPOSE)
         propose(c, NULL, kv, arena, out);
     else if (!draft_find_requested(c, kv, arena, &d, out))

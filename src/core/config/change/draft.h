@@ -72,6 +72,10 @@ struct draft_request {
     int64_t edit;     /* precondition on the draft's edit number; 0 for none */
     int64_t revision; /* precondition on the draft's revision; 0 for none */
     bool validated;   /* true once a large proposal or schedule has been validated in steps */
+    bool adds;        /* An edit keeps the draft's other changes. */
+    /* What the request has given, because an attempt replaces these in its change set. */
+    const struct jdoc *given;
+    struct span given_environment;
 };
 
 struct draft_event {

@@ -58,6 +58,8 @@ const char *draft_explain_changed_key(struct span key, struct arena *arena)
     if (segment_key_split(key, &environment, &name) ||
         (link_parse_store_key(key, &kind, &environment, &name) && kind != LINK_RULE))
         what = arena_format_span(arena, "%.*s in %.*s", SPAN_ARG(name), SPAN_ARG(environment));
+    else if (span_starts(key, keys_prefix(KEYS_SECRET)))
+        what = ARENA_JOIN(arena, SPAN("secret "), span_from(key, keys_prefix(KEYS_SECRET).len));
     return arena_format(arena, "%.*s was changed since the draft was proposed: propose it again",
                         SPAN_ARG(what));
 }

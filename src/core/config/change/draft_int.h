@@ -46,6 +46,12 @@ void draft_require_unchanged(struct change_set *c, const struct draft *d, struct
 void draft_require_no_new_events(struct change_set *c, const struct draft *d, const struct kv *kv,
                                  struct arena *arena);
 
+/* ---- draft_add.c ---- */
+
+/* Parses the changes of a proposal, together with those of `old` if the request adds to it. */
+void draft_parse_proposal(struct change_set *c, const struct draft *old, const struct kv *kv,
+                          struct arena *arena);
+
 /* ---- draft_publish.c ---- */
 
 void draft_publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena);

@@ -14,6 +14,7 @@
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/guard/impact.h"
 #include "core/config/project.h"
+#include "core/config/restore/secret_draft.h"
 
 /* Authorizes r for user `as`, or for the caller if `as` is empty. */
 static enum err permits(const struct config_callbacks *w, struct span as, struct request *r)
@@ -27,9 +28,11 @@ enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct spa
                                           struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
-    for (size_t i = 0; i < c->n; i++)
-        ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = c->items[i].key } };
-    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = c->n } };
+    size_t n = 0;
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (!secret_draft_member_may(c->world, as, x->key, false))
+            ops[n++] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = x->key } };
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
     return permits(c->world, as, &r);
 }
 
@@ -195,7 +198,8 @@ enum err draft_check_permission_to_propose(const struct change_set *c, struct sp
     bool may = true, any = may_put(c, as, drafts);
     for (size_t i = 0; i < c->n && may && !any; i++) {
         struct span key = c->items[i].key;
-        may = may_put(c, as, key) || may_delete(c, as, key) || may_propose_schema(c, as, key);
+        may = may_put(c, as, key) || may_delete(c, as, key) || may_propose_schema(c, as, key) ||
+              secret_draft_member_may(c->world, as, key, true);
         for (size_t k = 0; k < sizeof(permissions) / sizeof(permissions[0]) && !may; k++)
             may = has_permission(c, as, key, permissions[k]);
     }

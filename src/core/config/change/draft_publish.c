@@ -6,6 +6,7 @@
 #include "core/config/change/draft_int.h"
 #include "core/config/change/rollout.h"
 #include "core/config/guard/impact.h"
+#include "core/config/restore/secret_draft.h"
 #include "core/flagset/flagset.h"
 
 static void require_publisher(struct change_set *c, struct arena *arena)
@@ -114,6 +115,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
                             : "it was rejected: propose it again");
     check_conflicts(c, d, kv, arena);
     check_approvals(c, d, kv, arena);
+    draft_seal_secrets(c, d, kv, arena);
     /* These held at the proposal. Since then, only the drafts that it follows have written. */
     for (struct change *x = c->items; x < c->items + c->n; x++)
         x->has_version = x->must_exist = false;

@@ -81,7 +81,7 @@ static bool is_base(const struct draft *d, size_t i, const struct kv_version *v)
 {
     char mark[2 * NUMBER_TEXT_MAX];
     int64_t then;
-    if (v && v->stamped)
+    if (v && (v->stamped || span_starts(kv_key(v), keys_prefix(KEYS_SECRET))))
         return span_equal(mark_of(d, i), draft_version_mark(v, mark));
     return jdoc_to_uint(&d->base->items[i], &then) && then == (v ? v->mod_revision : 0);
 }

@@ -4,7 +4,7 @@
 #include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/project.h"
-#include "core/config/restore/secret_change.h"
+#include "core/config/restore/secret_draft.h"
 #include "core/flag/flag.h"
 #include "core/flagset/segment.h"
 #include "core/secret/secret.h"
@@ -349,8 +349,8 @@ static void read_item(struct change_parser *r)
     if (!k) {
         add_field_error(
             r, "kind",
-            "must be config, flag, segment, flagset, environment, schema or "
-            "secret_reference; in a transaction also secret, register, deregister or maintenance");
+            "must be config, flag, segment, flagset, environment, schema, secret or "
+            "secret_reference; in a transaction also register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)
@@ -390,10 +390,12 @@ static void parse_range(struct change_set *c, const struct kv *kv, struct jdoc *
             continue;
         }
         r.x = change_set_add_item(c, arena);
-        if (span_is(jdoc_get_text(r.item, "kind"), "secret"))
-            secret_change_parse(c, r.at, kv != NULL, r.x, arena);
-        else
+        if (!span_is(jdoc_get_text(r.item, "kind"), "secret"))
             read_item(&r);
+        else if (c->draft || c->of_draft || c->as == CHANGE_AS_DRAFT)
+            secret_draft_parse(c, r.at, r.x, arena);
+        else
+            secret_change_parse(c, r.at, kv != NULL, r.x, arena);
     }
 }
 

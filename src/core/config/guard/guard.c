@@ -6,6 +6,7 @@
 #include "core/config/guard/git.h"
 #include "core/config/guard/links.h"
 #include "core/config/project.h"
+#include "core/config/restore/secret_draft.h"
 #include "core/flagset/flagset.h"
 #include "core/mesh/mesh.h"
 #include "core/rollout/rollout.h"
@@ -560,6 +561,34 @@ static bool add_demands(struct guard_requirements *all, struct guard_iterator *w
     return any;
 }
 
+/* No guard covers a secret, but the draft of one gets the review of its environment. Returns true
+ * if there is one. */
+static bool add_secret_review(struct guard_requirements *all, const struct kv *kv, struct span key,
+                              struct arena *arena)
+{
+    struct project p;
+    const struct project_environment *e = secret_find_environment(kv, key, arena, &p);
+    if (!e || !e->reviewed)
+        return false;
+    struct guard_review **at = &all->reviews;
+    while (*at && !span_equal((*at)->project, p.name))
+        at = &(*at)->next;
+    if (!*at) {
+        *at = ARENA_NEW(arena, struct guard_review);
+        (*at)->name = ARENA_JOIN(arena, SPAN(PROJECT_GUARD_PREFIX), p.name);
+        (*at)->project = p.name;
+        (*at)->approvals = p.approvals;
+        (*at)->keys.world = all->keys.world;
+        (*at)->visible = true;
+    }
+    change_set_add_item(&(*at)->keys, arena)->key = key;
+    change_set_add_item(&all->keys, arena)->key = key;
+    all->approvals = p.approvals > all->approvals ? p.approvals : all->approvals;
+    all->author_too = false;
+    all->guarded = true;
+    return true;
+}
+
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
                                              enum guard_requirement_kind demand,
                                              struct arena *arena)
@@ -584,6 +613,8 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
         }
         arena_reset(&scratch);
     }
+    for (size_t i = 0; i < c->n && demand == GUARD_APPROVALS; i++)
+        replaced[i] |= c->items[i].fields && add_secret_review(&all, kv, c->items[i].key, arena);
     all.over = m && m->over;
     all.n_guarded_keys = all.keys.n;
     for (size_t i = 0; i < c->n; i++)

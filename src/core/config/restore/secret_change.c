@@ -49,12 +49,15 @@ bool secret_change_seal(struct change_set *c, const struct secret_change *s, str
                         struct arena *arena)
 {
     const char *why = NULL;
-    enum err e = c->world->seal_secret(c->world->context, c, s, x, arena, &why);
+    /* The callback is missing if an edit has given the draft a secret since the request began. */
+    enum err e = c->world->seal_secret
+                     ? c->world->seal_secret(c->world->context, c, s, x, arena, &why)
+                     : ERR_CONFLICT;
     if (e != ERR_OK)
         change_set_add_error(c, e, x->pointer,
                              arena_format(arena, "secret %.*s: %s", SPAN_ARG(name_of(x->key)),
                                           why ? why : err_native_text(e)));
-    else
+    else if (c->secrets)
         note_left(c->secrets, name_of(x->key), why);
     return e == ERR_OK && x->value.len;
 }
@@ -73,21 +76,22 @@ int64_t secret_record_version(struct span record)
 
 bool change_removes(const struct change *x)
 {
-    return x->deletes || (change_is_of_secret(x) && !secret_record_version(x->value));
+    return x->deletes || (change_is_of_secret(x) && !x->fields && !secret_record_version(x->value));
 }
 
 /* ---- items of a transaction ---- */
 
-static bool is_known_field(struct span name, bool deletes)
+static bool is_known_field(struct span name, bool deletes, bool of_draft)
 {
     return span_is(name, "op") || span_is(name, "kind") || span_is(name, "namespace") ||
            span_is(name, "path") || span_is(name, "if_version") ||
-           (!deletes && span_is(name, "data"));
+           (!deletes && span_is(name, "data")) ||
+           (of_draft &&
+            (span_is(name, "fields") || span_is(name, "key") || span_is(name, "environment")));
 }
 
-/* Returns what is wrong with the field *field of the item, or NULL. No message quotes a value. */
-static const char *read_item(const struct jdoc *item, struct secret_change *s, struct change *x,
-                             const char **field, struct arena *arena)
+const char *secret_change_read_item(const struct jdoc *item, bool of_draft, struct secret_change *s,
+                                    struct change *x, const char **field, struct arena *arena)
 {
     const struct jdoc *op = jdoc_get(item, "op"), *version = jdoc_get(item, "if_version");
     struct span name_space =
@@ -97,7 +101,7 @@ static const char *read_item(const struct jdoc *item, struct secret_change *s, s
     if (op && !deletes && !span_is(jdoc_get_text(item, "op"), "set"))
         return "must be set or delete";
     for (uint32_t i = 0; i < item->n; i++)
-        if (!is_known_field(item->items[i].name, deletes)) {
+        if (!is_known_field(item->items[i].name, deletes, of_draft)) {
             *field = arena_text(arena, item->items[i].name);
             return "unknown field; a secret has namespace, path, if_version and, to set it, data";
         }
@@ -115,7 +119,9 @@ static const char *read_item(const struct jdoc *item, struct secret_change *s, s
     *field = "data";
     s->op = deletes ? SECRET_CHANGE_DELETE : SECRET_CHANGE_PUT;
     s->data = jdoc_get_typed(item, "data", JDOC_OBJECT);
-    return deletes || s->data ? NULL : "must be an object with the secret's fields";
+    return deletes || s->data || (of_draft && !jdoc_get(item, "data"))
+               ? NULL
+               : "must be an object with the secret's fields";
 }
 
 void secret_writes_open_if_listed(struct change_set *c, struct arena *arena)
@@ -129,7 +135,7 @@ void secret_writes_open_if_listed(struct change_set *c, struct arena *arena)
             continue;
         if (!c->secrets)
             c->secrets = secret_writes_open(arena);
-        if (!read_item(item, &s, &x, &field, arena) && s.data)
+        if (!secret_change_read_item(item, true, &s, &x, &field, arena) && s.data)
             (void)secret_writes_add_namespace(c->secrets, x.key); /* Parsing reports a failure. */
     }
     /* Each namespace's keys take a compare, and an ordinary transaction has room for one. */
@@ -143,7 +149,7 @@ void secret_change_parse(struct change_set *c, size_t index, bool seals, struct 
     struct secret_change s = { .data = NULL };
     x->pointer = change_set_format_json_pointer_to_field(c, index, NULL, arena);
     if (c->secrets)
-        why = read_item(&c->list->items[index], &s, x, &field, arena);
+        why = secret_change_read_item(&c->list->items[index], false, &s, x, &field, arena);
     if (!why && s.data && !secret_writes_add_namespace(c->secrets, x->key)) {
         field = "namespace";
         why = "one change can write the secrets of at most 10 namespaces; split it";

@@ -1,6 +1,7 @@
 /* secret_change: the writes of secrets in a change set, which a transaction lists or a rollback
  * plans. The node seals each one (config_callbacks.seal_secret), which makes it an ordinary put of
- * the secret's record. Drafts and rollouts store and show their values, so they take no secret. */
+ * the secret's record. A rollout stores and shows its values, so it takes no secret. For drafts, see
+ * secret_draft.h. */
 #pragma once
 #include "core/config/config.h"
 #include "core/secret/secret.h"
@@ -11,14 +12,22 @@ enum {
 };
 
 #define SECRET_CHANGE_NOT_NOW                                                                      \
-    "secrets cannot be in a draft, a rollout or a directory; change them separately"
+    "secrets cannot be in a rollout, a directory or the draft of a rollback; change them "         \
+    "separately"
 
 struct secret_change {
-    enum { SECRET_CHANGE_PUT, SECRET_CHANGE_DELETE, SECRET_CHANGE_RESTORE } op;
-    const struct jdoc *data;   /* PUT: the fields */
+    enum {
+        SECRET_CHANGE_PUT,
+        SECRET_CHANGE_DELETE,
+        SECRET_CHANGE_RESTORE,
+        SECRET_CHANGE_PROPOSE, /* The result is the record that a draft holds. */
+        SECRET_CHANGE_PUBLISH
+    } op;
+    const struct jdoc *data;   /* PUT, PROPOSE: the fields */
     struct secret_version old; /* RESTORE: the version to copy; it has boxes if it is a backup's */
     bool has_check;            /* If set, the newest version must be `check`. */
     int64_t check;
+    struct span held; /* PUBLISH: the record that the draft holds */
 };
 
 /* A secret that a rollback leaves as it is, although it has changed. */
@@ -45,6 +54,10 @@ struct secret_writes *secret_writes_open(struct arena *arena);
 void secret_writes_open_if_listed(struct change_set *c, struct arena *arena);
 /* Notes the namespace of this store key. Returns false if there are too many. */
 bool secret_writes_add_namespace(struct secret_writes *all, struct span key);
+/* Reads an item of a transaction or a draft. Returns what is wrong with its field *field, or NULL.
+ * No message quotes a value. */
+const char *secret_change_read_item(const struct jdoc *item, bool of_draft, struct secret_change *s,
+                                    struct change *x, const char **field, struct arena *arena);
 /* Parses item `index` of c->list, whose kind is "secret", into x. With `seals`, it also seals. */
 void secret_change_parse(struct change_set *c, size_t index, bool seals, struct change *x,
                          struct arena *arena);
