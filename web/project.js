@@ -8,6 +8,7 @@ import { bar, card, chip, cut, failure, hint, link, padded, table, update } from
 import { keysCard, membersCard } from "./project_access.js";
 import { deleteProject, editProject } from "./project_form.js";
 import { rollBackProject } from "./project_rollback.js";
+import { sharesCard } from "./project_shares.js";
 import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
@@ -255,7 +256,9 @@ export async function project(view) {
   const unreviewed = h("div", { class: "stack" }, emergencyBanners(project));
   unreviewed.hidden = !project.unreviewed_emergencies;
   let latest = project;
-  const drawAccess = () => update(access, membersCard(latest, changed), keysCard(latest, changed));
+  const [shares, readShares] = sharesCard(project);
+  const drawAccess = () =>
+    update(access, membersCard(latest, changed), keysCard(latest, changed), shares);
   async function read() {
     const now = await peek(projectPath(latest.name));
     if (!now || view.closed) return;
@@ -306,4 +309,5 @@ export async function project(view) {
   );
   drawAccess();
   view.every(EVERY_MS, read);
+  view.every(EVERY_MS, readShares);
 }

@@ -41,11 +41,11 @@ const confirmRemoval = (what, text, path) =>
   });
 
 /** @type {(name: string, ...details: any[]) => HTMLElement} */
-const described = (name, ...details) =>
+export const described = (name, ...details) =>
   h("span", { class: "subtitled grow" }, cut(name, "name"), hint(details));
 
 /** @type {(title: string, rows: HTMLElement[], none: string, add: any) => HTMLElement} */
-const listCard = (title, rows, none, add) =>
+export const listCard = (title, rows, none, add) =>
   card(title, rows.length ? h("ul", { class: "rows people" }, rows) : padded(hint(none)), add);
 
 /** @param {Project} project @param {() => any} changed */

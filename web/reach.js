@@ -13,6 +13,7 @@ import { verdict } from "./parts.js";
  * @property {Guard[]} [waived_guards] guards that the change bypasses as a kill switch
  * @property {{kind: string, key: string}[]} dependents
  * @property {boolean} [more_dependents]
+ * @property {string[]} [shared_with] the other projects that read what changes
  * @property {Inherited[]} [inherited] guarded values that a deletion or a new parent replaces
  * @property {boolean} [more_inherited]
  * @typedef {{reaches?: Reached[], reaches_truncated?: boolean}} Reach
@@ -63,6 +64,7 @@ export function reachSentences(reach, written = []) {
     for (const { name } of x.waived_guards || [])
       texts.push(`${nameGuard(name)} lets users with write permission switch a flag off at once`);
     if (x.dependents.length) texts.push(describeDependents(x));
+    if (x.shared_with) texts.push(`it is shared with ${x.shared_with.join(", ")}`);
     texts.push(...(x.inherited || []).map(describeInherited));
     if (x.more_inherited)
       texts.push("some inherited values are not shown: you cannot read them, or they are too many");
@@ -84,7 +86,8 @@ export const reachVerdicts = (reach, written) =>
 
 /** @type {(reach: Reach, environment: string) => boolean} */
 export const affectsOthers = ({ reaches = [], reaches_truncated = false }, environment) =>
-  reaches_truncated || reaches.some((x) => x.environment !== environment || x.dependents.length);
+  reaches_truncated ||
+  reaches.some((x) => x.environment !== environment || x.dependents.length || x.shared_with);
 
 /**
  * The environments in which a reached guard makes this demand.

@@ -3,9 +3,22 @@ import json
 import os
 import pathlib
 import subprocess
+import sys
 
-from lib.node import confman_bin, wait_until
+import hvac
+
+from lib.node import ROOT, confman_bin, free_port, wait_until
 from lib.projects import ENVIRONMENTS, FLAG, ProjectTest, Team
+
+FLAG_APPLICATION = """
+import sys, time, confman
+with confman.Client(sys.argv[1], token=sys.argv[2]) as client:
+    flags = client.flags()
+    for user in sys.stdin:
+        while not flags.enabled("billing.perk", {"targetingKey": user.strip()}):
+            time.sleep(0.01)
+        print(user, end="", flush=True)
+"""
 
 
 class Case(ProjectTest):
@@ -51,6 +64,20 @@ class Case(ProjectTest):
 
 
 class SecretTest(Case):
+    @classmethod
+    def setUpClass(cls):
+        cls.args = ("--vault-listen", "127.0.0.1:%d" % free_port())
+        super().setUpClass()
+
+    def test_hvac_reads_it(self):
+        self.put_secrets()
+        self.share("secret")
+        kv = hvac.Client(self.node.vault_api.url, self.billing.tokens["prod"]).secrets.kv.v2
+        found = kv.read_secret_version("prod/" + self.name, mount_point="shop")
+        self.assertEqual(found["data"]["data"], dict(key="of prod"))
+        with self.assertRaises(hvac.exceptions.Forbidden):
+            kv.list_secrets("prod", mount_point="shop")
+
     def test_who_may_reveal_it(self):
         self.put_secrets()
         self.put_secrets(self.name + "-master")
@@ -178,6 +205,14 @@ class ConfigTest(Case):
         self.assertEqual(owner.get("projects/lax/shares")["shares"], [])
         self.billing.rest["prod"].expect(403, "GET", write)
 
+    def test_a_reader_with_git_as_its_review_does_not_block_the_owner(self):
+        coded = Team(self.root, "coded")
+        self.share("config", "coded")
+        coded.publish(self.change("coded/a", "${%s}" % self.theirs, "prod"))
+        self.root.put(coded.path, dict(git_review=["prod"], git_key="ci"))
+        self.shop.publish(self.change(self.theirs, "USD", "prod"))
+        self.assertEqual(self.resolved(coded.rest["prod"], "prod", "coded/a"), "USD")
+
     def test_its_references_must_be_shared_too(self):
         self.put_secrets()
         developer, write = self.shop.rest["developer"], "config/%s?environment=dev" % self.theirs
@@ -271,7 +306,15 @@ class SegmentTest(Case):
         flag = dict(FLAG, defaultVariant="off", targeting={"if": [{"$ref": "shop.vip"}, "on", None]})
         self.billing.publish(dict(self.change("billing.perk", flag, "prod"), kind="flag"))
         self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (True, False))
-        self.publish_segment("bob")
+        with subprocess.Popen(
+                [sys.executable, "-c", FLAG_APPLICATION, self.node.url, self.billing.tokens["prod"]],
+                env=dict(os.environ, PYTHONPATH=os.path.join(ROOT, "sdk/python/src")),
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as sdk:
+            for user in ("ann", "bob"):
+                if user == "bob":
+                    self.publish_segment(user)
+                sdk.stdin.write(user + "\n")
+                self.assertEqual(sdk.stdout.readline(), user + "\n")
         self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (False, True))
         self.billing.rest["dev"].get("segments/shop.vip")
         self.billing.rest["dev"].expect(403, "GET", "segments/shop.private")

@@ -217,6 +217,42 @@ module.exports = {
     await close(page);
   },
 
+  async owner_shares_and_unshares() {
+    const root = await openShop("root"),
+      user = "sharing-owner";
+    await write(root, "PUT", `users/${user}`, { roles: [] });
+    await write(root, "POST", `users/${user}?action=password`, { password: "demo" });
+    await write(root, "PUT", "projects/giver", { owner: user });
+    await write(root, "PUT", "projects/taker", { owner: user });
+    const page = await openShop(user, "#/project?project=giver");
+    await write(page, "PUT", "config/giver/currency?environment=dev", { value: "EUR" });
+    await page.hit("New share");
+    await page.enter("Name", "currenc");
+    await page.enter("With project", "taker");
+    await page.hit("Share");
+    await page.locator("dialog .problem", { hasText: "no config giver/currenc" }).waitFor();
+    await accessible(page);
+    await page.enter("Name", "currency");
+    await page.hit("Share");
+    await card(page, "Shares").getByText("config for taker in dev, staging, prod").waitFor();
+    await page.visit("#/project?project=taker");
+    await card(page, "Shares").getByText("${giver/currency}").waitFor();
+    await write(page, "PUT", "config/taker/a?environment=dev", { value: "${giver/currency}" });
+    await page.visit("#/project?project=giver");
+    await page.hit("Stop sharing giver/currency with taker");
+    await page.hit("Stop sharing");
+    await page.locator("dialog .problem", { hasText: "uses the config" }).waitFor();
+    await page.hit("Even if that breaks the references of taker", "checkbox");
+    await page.hit("Stop sharing");
+    await card(page, "Shares").getByText("It shares nothing").waitFor();
+    await close(page);
+    for (const key of ["taker/a", "giver/currency"])
+      await write(root, "DELETE", `config/${key}?environment=dev`);
+    for (const path of ["projects/giver", "projects/taker", `users/${user}`])
+      await write(root, "DELETE", path);
+    await close(root);
+  },
+
   async project_is_created_run_and_deleted() {
     const root = await openShop("root", "#/projects");
     await root.hit("New project");

@@ -333,12 +333,13 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
     /* The author of an approved draft has passed this check, and its publisher need not. */
     if (k->deletes || k->c->consent->approvals || may_reveal(k, u))
         return false;
-    return report(k, u, true, ERR_PERMISSION_DENIED,
-                  arena_format(k->c->scratch,
-                               "leads outside the folders of project %.*s, to a secret that you "
-                               "may not reveal; the project's own secrets are "
-                               "${secret:%.*s/@env/PATH#FIELD}",
-                               SPAN_ARG(project), SPAN_ARG(project)));
+    return report(
+        k, u, true, ERR_PERMISSION_DENIED,
+        arena_format(k->c->scratch,
+                     "leads outside the folders of project %.*s, to a secret that you "
+                     "may not reveal; the project's own secrets are "
+                     "${secret:%.*s/@env/PATH#FIELD}, and another project's owner can share one",
+                     SPAN_ARG(project), SPAN_ARG(project)));
 }
 
 /* Reads a secret as it is once the transaction is applied. */

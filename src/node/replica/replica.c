@@ -315,6 +315,7 @@ static void measure(struct node *n, struct gauges *g)
     g->auth_enabled = auth_enabled(m->auth);
     g->auth_revision = (double)auth_revision(m->auth);
     g->auth_bytes = (double)auth_size_bytes(m->auth);
+    g->shares = (double)kv_count(m->kv, keys_prefix(KEYS_SHARE), keys_prefix_end(KEYS_SHARE));
     g->projects = (double)kv_count(m->kv, keys_prefix(KEYS_PROJECT), keys_prefix_end(KEYS_PROJECT));
     g->leases = (double)lease_count(m->lease);
     g->quotas = (double)limit_count(m->limit);
