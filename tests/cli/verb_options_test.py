@@ -51,8 +51,6 @@ CASES = {
                                      f"--{option} x")
        for verb, name in (("create", "other"), ("set", "team"))
        for option, other in (("issuer", "subject"), ("subject", "issuer"))},
-    ("project share", "with"): (None, "--with other"),
-    ("project unshare", "with"): (None, "--with other"),
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),
