@@ -16,7 +16,8 @@ import { verdict } from "./parts.js";
  * @property {string[]} [shared_with] the other projects that read what changes
  * @property {Inherited[]} [inherited] guarded values that a deletion or a new parent replaces
  * @property {boolean} [more_inherited]
- * @typedef {{reaches?: Reached[], reaches_truncated?: boolean}} Reach
+ * @typedef {{reaches?: Reached[], reaches_truncated?: boolean,
+ *   shared_secrets?: {name: string, environment: string, with: string}[]}} Reach
  */
 
 /** @param {string} [name] */
@@ -73,6 +74,9 @@ export function reachSentences(reach, written = []) {
   return [
     others.length ? `It ${written.length ? "also " : ""}applies to ${others.join(", ")}.` : "",
     ...[...places].map(([text, names]) => `In ${[...names].join(", ")}, ${text}.`),
+    ...(reach?.shared_secrets || []).map(
+      (x) => `In ${x.environment}, the secret ${x.name} is shared with ${x.with}.`,
+    ),
     reach?.reaches_truncated ? "The change is too large to list everything that it affects." : "",
   ].filter(Boolean);
 }

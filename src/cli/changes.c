@@ -100,12 +100,19 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
         }
         print_inherited(to, one);
     }
+    json_array_foreach(json_object_get(answer, "shared_secrets"), i, one)
+    {
+        fprintf(to, "secret %s ", terminal_escape_single_line(jsonr_get_string(one, "name")));
+        fprintf(to, "is shared with project %s\n",
+                terminal_escape_single_line(jsonr_get_string(one, "with")));
+    }
 }
 
 void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
 {
     const json_t *all = json_object_get(answer, "reaches"), *first = json_array_get(all, 0);
-    if (json_array_size(all) > 1 || json_array_size(json_object_get(first, "guards")) ||
+    if (json_array_size(all) > 1 || json_object_get(answer, "shared_secrets") ||
+        json_array_size(json_object_get(first, "guards")) ||
         json_object_get(first, "waived_guards") || json_object_get(first, "shared_with") ||
         json_array_size(json_object_get(first, "dependents")))
         cli_print_change_impact(to, answer);

@@ -51,6 +51,8 @@ CASES = {
                                      f"--{option} x")
        for verb, name in (("create", "other"), ("set", "team"))
        for option, other in (("issuer", "subject"), ("subject", "issuer"))},
+    **{("project " + verb, "with"): (f"project {verb} team config a", "--with friend")
+       for verb in ("share", "unshare")},
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),

@@ -371,7 +371,6 @@ member promote {member}
 VALUES = dict(line.split(" ", 1) for line in """
 approvals 2
 around 03:12
-with friend
 as owner
 as-number a
 as-version a

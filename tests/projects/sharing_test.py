@@ -125,6 +125,14 @@ class SecretTest(Case):
         self.cli(self.billing, "ci").must("apply", folder)
         self.assertEqual(self.resolved(self.billing.rest["dev"], "dev"), "of dev")
 
+    def test_a_preview_names_the_reader(self):
+        self.put_secrets()
+        self.share("secret")
+        change = dict(kind="secret", namespace="shop", path="prod/" + self.name,
+                      data=dict(key="new"))
+        self.assertEqual(self.owner.post("txn?dry_run=true", [change])["shared_secrets"],
+                         [{"name": self.name, "environment": "prod", "with": "billing"}])
+
     def test_a_reference_stays_in_its_environment(self):
         self.put_secrets()
         self.share("secret")
@@ -204,6 +212,9 @@ class ConfigTest(Case):
         owner.put(write, dict(value="3"))
         self.assertEqual(owner.get("projects/lax/shares")["shares"], [])
         self.billing.rest["prod"].expect(403, "GET", write)
+        self.assertIn("without a review", self.refused(
+            409, "project_conflict", owner, "POST", "projects/lax/shares",
+            self.body("config", name="rate")))
 
     def test_a_reader_with_git_as_its_review_does_not_block_the_owner(self):
         coded = Team(self.root, "coded")
@@ -303,11 +314,13 @@ class SegmentTest(Case):
         self.assertNotEqual(self.cli(self.billing, "developer").run(*rule).returncode, 0)
         self.share("segment", name="vip")
         self.cli(self.billing, "developer").must(*rule)
-        flag = dict(FLAG, defaultVariant="off", targeting={"if": [{"$ref": "shop.vip"}, "on", None]})
+        flag = dict(FLAG, defaultVariant="off",
+                    targeting={"if": [{"$ref": "shop.vip"}, "on", None]})
         self.billing.publish(dict(self.change("billing.perk", flag, "prod"), kind="flag"))
         self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (True, False))
         with subprocess.Popen(
-                [sys.executable, "-c", FLAG_APPLICATION, self.node.url, self.billing.tokens["prod"]],
+                [sys.executable, "-c", FLAG_APPLICATION, self.node.url,
+                 self.billing.tokens["prod"]],
                 env=dict(os.environ, PYTHONPATH=os.path.join(ROOT, "sdk/python/src")),
                 stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1) as sdk:
             for user in ("ann", "bob"):

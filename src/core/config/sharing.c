@@ -302,6 +302,30 @@ static const char *describe_withheld(const struct kv *kv, const struct share *s,
     return arena_take_text(arena, &b);
 }
 
+/* Since the share ended, the config may have changed without the reader's review. Sharing it again
+ * must not bring that value into an environment where nobody else has seen it. */
+static const char *check_revival(const struct config_callbacks *world, const struct kv *kv,
+                                 const struct share *s, const struct project *reader,
+                                 struct arena *arena)
+{
+    struct project owner;
+    if (s->kind != SHARE_CONFIG || !project_load(kv, s->owner, arena, &owner))
+        return NULL;
+    struct project_scope ours = project_scope(kv, reader, arena);
+    struct project_scope theirs = project_scope(kv, &owner, arena);
+    bool escapes_review = false;
+    for (const struct project_environment *e = ours.items; e < ours.items + ours.n; e++) {
+        const struct project_environment *same = project_scope_find(theirs, e->name);
+        escapes_review |= e->reviewed && same && !same->reviewed;
+    }
+    if (!escapes_review || !find_use(world, kv, s, arena))
+        return NULL;
+    return arena_format(arena,
+                        "project %.*s still refers to %.*s, and would get its present value "
+                        "without a review; ask its members to remove the references first",
+                        SPAN_ARG(s->reader), SPAN_ARG(s->name));
+}
+
 enum err sharing_plan_give(const struct config_callbacks *world, const struct kv *kv,
                            const struct share *s, struct arena *arena, struct share_plan *out)
 {
@@ -324,7 +348,10 @@ enum err sharing_plan_give(const struct config_callbacks *world, const struct kv
                                                 "same name, so nothing could be read",
                                                 SPAN_ARG(s->owner), SPAN_ARG(s->reader)));
     bool has_record = share_load(kv, &stored, arena);
-    if (!has_record && (out->detail = check_limits(kv, s, arena)))
+    out->detail = !has_record    ? check_limits(kv, s, arena)
+                  : stored.ended ? check_revival(world, kv, s, &reader, arena)
+                                 : NULL;
+    if (out->detail)
         return ERR_PROJECT_CONFLICT;
     if (!has_record || stored.ended)
         out->txn = build_txn(world, kv, s, put_share(s, SPAN("{}"), arena), arena);

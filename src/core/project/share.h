@@ -19,7 +19,7 @@ extern const char *const share_kind_words[SHARE_KINDS];
 enum share_kind share_kind_parse(struct span word);
 
 /* The value of a share that was ended while the reader still referred to it. It gives no access. It
- * only records that those references no longer put the object under the reader's review. */
+ * only keeps those references from blocking the owner's changes (core/config/guard/shared.c). */
 #define SHARE_ENDED "{\"ended\":true}"
 
 struct share {

@@ -258,8 +258,49 @@ struct span impact_environments_json(struct impact *m, struct arena *arena)
     return arena_take(arena, &b);
 }
 
+/* Secrets are not among the values of an impact, so they are found by their keys. */
+static void write_shared_secrets(struct jsonw *w, const struct impact *m)
+{
+    struct arena scratch;
+    size_t n = 0;
+    arena_open(&scratch, m->arena->alloc);
+    for (size_t i = 0; i < m->txn->n_success; i++) {
+        const struct kv_op *op = &m->txn->success[i];
+        struct span key = op->type == KV_OP_PUT      ? op->put.key
+                          : op->type == KV_OP_DELETE ? op->del.key
+                                                     : SPAN_NONE;
+        if (!span_starts(key, keys_prefix(KEYS_SECRET)))
+            continue;
+        struct span name = span_from(key, keys_prefix(KEYS_SECRET).len);
+        struct span owner = span_cut(&name, '/'), folder = span_cut(&name, '/');
+        struct shares all = { NULL, 0 };
+        struct project reader;
+        arena_reset(&scratch);
+        if (impact_caller_may_read_key(m, project_record_key(owner, &scratch)))
+            all = shares_given(m->kv, owner, &scratch);
+        for (size_t k = 0; k < all.n; k++) {
+            const struct share *s = &all.items[k];
+            if (s->kind != SHARE_SECRET || !span_equal(s->name, name) ||
+                !project_load(m->kv, s->reader, &scratch, &reader) ||
+                !project_has(share_environments(m->kv, owner, &reader, s->kind, &scratch), folder))
+                continue;
+            if (!n++)
+                jsonw_put_array(w, "shared_secrets");
+            jsonw_object(w);
+            jsonw_put_text(w, "name", name);
+            jsonw_put_text(w, "environment", folder);
+            jsonw_put_text(w, "with", s->reader);
+            jsonw_object_end(w);
+        }
+    }
+    if (n)
+        jsonw_array_end(w);
+    arena_close(&scratch);
+}
+
 static void write_reach(struct jsonw *w, struct impact *m)
 {
+    write_shared_secrets(w, m);
     jsonw_put_raw(w, "reaches", impact_environments_json(m, m->arena));
     jsonw_put_bool_if_set(w, "reaches_truncated", m->over);
 }

@@ -29,7 +29,9 @@ static bool owner_decides(struct impact *m, const struct impact_value *v, struct
     if (!share_load(m->kv, &s, scratch))
         return false;
     struct change_subject written = change_subject_of(v->cause);
-    return s.ended || guard_of_project_applies(m, s.owner, v->environment->name, scratch) ||
+    /* The reader cannot resolve an ended config, but the server still evaluates its flags. */
+    return (s.ended && s.kind == SHARE_CONFIG) ||
+           guard_of_project_applies(m, s.owner, v->environment->name, scratch) ||
            (span_equal(project_name_of(written.name), s.owner) &&
             guard_of_project_applies(m, s.owner, written.environment, scratch));
 }
