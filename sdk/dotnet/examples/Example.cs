@@ -3,7 +3,7 @@ using Confman;
 using Microsoft.Extensions.Options;
 
 var builder = Host.CreateApplicationBuilder(args); // or WebApplication.CreateBuilder
-builder.Configuration.AddConfman("app/"); // reads CONFMAN_ENDPOINT, CONFMAN_TOKEN, ...
+builder.Configuration.AddConfman(); // reads CONFMAN_ENDPOINT, CONFMAN_TOKEN, ...
 builder.Services.AddOptions<Settings>().Bind(builder.Configuration).ValidateDataAnnotations();
 
 using var host = builder.Build();

@@ -6,7 +6,7 @@ public class Example {
     public static void main(String[] args) throws InterruptedException {
         Confman confman = new Confman();
         Runtime.getRuntime().addShutdownHook(new Thread(confman::close));
-        confman.load("app/", Settings.class, s -> System.out.println("timeout " + s.timeout()));
+        confman.load(Settings.class, s -> System.out.println("timeout " + s.timeout()));
         Thread.currentThread().join();
     }
 }
