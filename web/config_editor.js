@@ -23,7 +23,7 @@ import { objections, publishNow, review } from "./publish.js";
 import { rename } from "./rename.js";
 import { canConfig } from "./rights.js";
 import { rolloutBanner } from "./rollout_marks.js";
-import { fullName, labelled, shortName } from "./scope.js";
+import { fullName, labelled, shortEnvironment, shortName } from "./scope.js";
 import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import {
@@ -186,8 +186,8 @@ export function configDrawer(view, grid, key, environment) {
   function remover() {
     const { from, inherited } = store.item(key, environment, null);
     const said = inherited
-      ? `${key} is inherited again in ${environment}.`
-      : `${key} is deleted in ${environment}.`;
+      ? `${key} is inherited again in ${shortEnvironment(environment)}.`
+      : `${key} is deleted in ${shortEnvironment(environment)}.`;
     const remove = async () =>
       (await review({
         items: [store.item(key, environment, null)],
@@ -195,9 +195,13 @@ export function configDrawer(view, grid, key, environment) {
         said,
       })) && discard();
     return from
-      ? button(inherited ? `Inherit from ${inherited.environment}…` : "Delete…", remove, {
-          class: "quiet",
-        })
+      ? button(
+          inherited ? `Inherit from ${shortEnvironment(inherited.environment)}…` : "Delete…",
+          remove,
+          {
+            class: "quiet",
+          },
+        )
       : h("span");
   }
   /** @param {string} name */
@@ -212,7 +216,7 @@ export function configDrawer(view, grid, key, environment) {
       cut(name, "environment"),
       own
         ? cut(previewOf(there), "mono grow")
-        : hint(there ? `inherits from ${there.environment}` : "not set"),
+        : hint(there ? `inherits from ${shortEnvironment(there.environment)}` : "not set"),
       own && writes && rowButton("Promote…", take, `Promote from ${name}`),
     );
   }
@@ -231,7 +235,8 @@ export function configDrawer(view, grid, key, environment) {
       !writes &&
         banner(
           "idle",
-          `You can read this in ${environment}, but not change it or propose a change.`,
+          `You can read this in ${shortEnvironment(environment)}, ` +
+            "but not change it or propose a change.",
         ),
     );
     const move = async () => (await rename(view, key)) && discard();
@@ -272,7 +277,7 @@ export function configDrawer(view, grid, key, environment) {
     view.drawer({
       title: key,
       summary:
-        `in ${environment}, ` +
+        `in ${shortEnvironment(environment)}, ` +
         (!current
           ? "not set"
           : source === environment

@@ -9,7 +9,7 @@ import { promote } from "./promote.js";
 import { isProduction, publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
-import { labelOf, prefixesOf, titleIn } from "./scope.js";
+import { labelOf, prefixesOf, shortEnvironment, titleIn } from "./scope.js";
 import { downloadDocument, exportFile, importFile } from "./transfer.js";
 import { previewOf } from "./value.js";
 
@@ -130,20 +130,20 @@ export async function configs(view) {
     const turn = () => {
       const on = !store.at(key, environment).value,
         items = [store.item(key, environment, { type: "boolean", value: on })],
-        said = `${key} is ${on ? "on" : "off"} in ${environment}.`;
+        said = `${key} is ${on ? "on" : "off"} in ${shortEnvironment(environment)}.`;
       const done = isProduction(environment) ? review({ items, said }) : publishNow(items, said);
       done.catch(complain);
     };
     return [
       item.type === "boolean"
         ? toggle(
-            `${key} in ${environment}`,
+            `${key} in ${shortEnvironment(environment)}`,
             item.value,
             canConfig("propose", environment, key) ? turn : null,
             inherited,
           )
         : cut(previewOf(item), inherited ? "mono hint" : "mono own"),
-      inherited && h("span", { class: "unseen" }, ` from ${item.environment}`),
+      inherited && h("span", { class: "unseen" }, ` from ${shortEnvironment(item.environment)}`),
       grid.marks(key, environment),
     ];
   }

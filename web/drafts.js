@@ -51,7 +51,7 @@ import { demanding, reachVerdicts } from "./reach.js";
 import { consentFor } from "./refusal.js";
 import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
-import { titleIn } from "./scope.js";
+import { shortEnvironment, titleIn } from "./scope.js";
 import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { address } from "./view.js";
@@ -235,7 +235,7 @@ const nameOf = (d, x) =>
   x.kind === "environment" || x.kind === "schema"
     ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
     : `${x.kind === "segment" ? "segment " : ""}${x.key ?? "segments"} ` +
-      `in ${x.environment || d.environment}`;
+      `in ${shortEnvironment(x.environment || d.environment)}`;
 const changesOf = (d) =>
   d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");
 

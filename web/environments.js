@@ -1,10 +1,11 @@
 // Environments: which there are, which are shown, and what each inherits from.
 // The list does not update by itself: a new environment appears when the view is opened again.
 import { h, complain, dialog, field, menu, note, orStay, plural } from "./dom.js";
-import { call, find, get, queryOf, who } from "./http.js";
+import { call, find, get, queryOf, selectedProject, who } from "./http.js";
 import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
 import { isProduction, review } from "./publish.js";
 import { mayBelow } from "./rights.js";
+import { shortEnvironment } from "./scope.js";
 import { chainOf } from "./store.js";
 
 const KEPT = "confman.environment"; // the one that was used last
@@ -17,14 +18,17 @@ const stage = (name) => (name === DEFAULT ? 0 : isProduction(name) ? 2 : 1);
  * Parents first and production last.
  * @param {string} [linked] is included even if the server does not list it, so that a link never
  *   opens another environment
- * @returns {Promise<{name: string, parent?: string, unlisted?: boolean}[]>}
+ * @returns {Promise<{name: string, parent?: string, unlisted?: boolean, own?: boolean}[]>}
  */
 export async function environments(linked) {
   const { items, more } = await get("/v1/environments").catch((e) =>
     e.status === 403 ? { items: [] } : Promise.reject(e),
   );
+  for (const { full_name, parent } of selectedProject()?.own ?? [])
+    items.push({ name: full_name, parent, own: true });
+  // Only a project's views know what its own environments inherit.
   const granted = who()
-    .roles.flatMap((r) => r.grants)
+    .roles.flatMap((r) => r.grants.filter((g) => !g.environment?.startsWith(`${r.project}.`)))
     .map((g) => g.environment);
   for (const name of [DEFAULT, linked, ...granted])
     if (name && !items.some((x) => x.name === name)) items.push({ name, unlisted: true });
@@ -35,13 +39,14 @@ export async function environments(linked) {
 
 /**
  * The names of those that this user can read something of, and the linked one. In a project, they
- * are the project's environments, after those that they inherit from.
+ * are the project's shared environments, after those that they inherit from and its own.
  * @returns {string[]}
  */
 export function readable(known, kind, view) {
   const linked = view.get("environment"),
-    listed = view.project?.environments;
-  const others = listed && [linked, ...listed.flatMap((x) => chainOf(known, x))];
+    listed = view.project?.environments,
+    own = known.filter((x) => x.own).map((x) => x.name);
+  const others = listed && [linked, ...[...listed, ...own].flatMap((x) => chainOf(known, x))];
   const names = known
       .map((x) => x.name)
       .filter((x) => !listed || (others.includes(x) && !listed.includes(x)))
@@ -76,15 +81,15 @@ export function shownEnvironments(view, names) {
   return names.filter((x) => chosen.includes(x) || x === view.get("environment"));
 }
 
-export const environmentSwitch = (names, current, changed) =>
-  names.length > SEGMENTS_MAX
-    ? select("Environment", names, current, changed)
-    : segments(
-        "Environment",
-        names.map((x) => [x, x]),
-        current,
-        changed,
-      );
+export function environmentSwitch(names, current, changed) {
+  const choices = names.map((x) => [x, shortEnvironment(x)]);
+  return (names.length > SEGMENTS_MAX ? select : segments)(
+    "Environment",
+    choices,
+    current,
+    changed,
+  );
+}
 
 /** Chooses the columns. */
 export function environmentPicker(view, names) {
@@ -101,7 +106,9 @@ export function environmentPicker(view, names) {
       environment: "",
       key: "",
     });
-  const boxes = names.map((name) => checkbox(name, false, (on) => turn(name, on)));
+  const boxes = names.map((name) =>
+    checkbox(shortEnvironment(name), false, (on) => turn(name, on)),
+  );
   view.watch(["show", "environment"], () => {
     const n = shown().length;
     label.textContent =
@@ -140,8 +147,10 @@ const reviewRecord = ({ name, parent }, record, words) =>
     },
   });
 
+const sharedEnvironments = async () => (await environments()).filter((x) => !x.own);
+
 async function manage() {
-  let all = await environments(),
+  let all = await sharedEnvironments(),
     changed = false;
   // A parent does not have to be declared.
   const parents = (but) => [
@@ -155,7 +164,7 @@ async function manage() {
   async function change(environment, record, words) {
     const done = await reviewRecord(environment, record, words);
     changed ||= Boolean(done);
-    all = await environments();
+    all = await sharedEnvironments();
     draw();
   }
   const draw = () =>
@@ -198,7 +207,7 @@ async function manage() {
     ],
     async submit() {
       if (!name.value) nameField.refuse("An environment needs a name.");
-      all = await environments();
+      all = await sharedEnvironments();
       draw();
       if (all.some((x) => x.name === name.value && !x.unlisted))
         nameField.refuse(`${name.value} exists already.`);

@@ -41,7 +41,7 @@ import {
 import { objections, review, switched } from "./publish.js";
 import { canFlag } from "./rights.js";
 import { followRollouts } from "./rollout_marks.js";
-import { titleIn } from "./scope.js";
+import { shortEnvironment, titleIn } from "./scope.js";
 import { Store } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { codeEditor, parse, pretty, same, syntaxFaults } from "./value.js";
@@ -181,14 +181,20 @@ export async function flag(view) {
       review({
         items: [item(null)],
         verb: inherited ? "Reset" : "Delete",
-        said: `${name} is ${inherited ? "inherited again" : "deleted"} in ${environment}.`,
+        said:
+          `${name} is ${inherited ? "inherited again" : "deleted"} ` +
+          `in ${shortEnvironment(environment)}.`,
       });
     return [
       from &&
         writes &&
-        button(inherited ? `Inherit from ${inherited.environment}…` : "Delete…", remove, {
-          class: "quiet",
-        }),
+        button(
+          inherited ? `Inherit from ${shortEnvironment(inherited.environment)}…` : "Delete…",
+          remove,
+          {
+            class: "quiet",
+          },
+        ),
       now() &&
         targets.length > 0 &&
         menu(
@@ -216,7 +222,12 @@ export async function flag(view) {
         h(
           "span",
           { class: "with" },
-          toggle(`${name} in ${environment}`, showsOn(live), writes ? turn : null, inherited),
+          toggle(
+            `${name} in ${shortEnvironment(environment)}`,
+            showsOn(live),
+            writes ? turn : null,
+            inherited,
+          ),
           showsOn(live) ? "On" : live.state === "DISABLED" ? "Disabled" : "Off",
         ),
       h("div", { class: unsaved(id) ? "actions pending" : "actions" }, actions()),
@@ -229,12 +240,13 @@ export async function flag(view) {
       !writes &&
         banner(
           "idle",
-          `You can read this flag in ${environment}, but not change it or propose a change.`,
+          `You can read this flag in ${shortEnvironment(environment)}, ` +
+            "but not change it or propose a change.",
         ),
       inherited &&
         hint(
-          `Inherited from ${now().environment}. ` +
-            `A change here gives ${environment} its own version.`,
+          `Inherited from ${shortEnvironment(now().environment)}. ` +
+            `A change here gives ${shortEnvironment(environment)} its own version.`,
         ),
       rollout > 0 &&
         banner(
@@ -249,7 +261,8 @@ export async function flag(view) {
       blocker &&
         banner(
           "warn",
-          `Nobody meets the prerequisite ${blocker} in ${environment}, so everyone gets ` +
+          `Nobody meets the prerequisite ${blocker} in ${shortEnvironment(environment)}, ` +
+            "so everyone gets " +
             `${defaultOf(d) || "the default in their code"}.`,
           link(`Open ${blocker}`, address("flag", { project, name: blocker, environment })),
         ),
@@ -315,9 +328,9 @@ export async function flag(view) {
     return card(
       "",
       error
-        ? failure(error, `the flags of ${environment}`)
+        ? failure(error, `the flags of ${shortEnvironment(environment)}`)
         : empty(
-            `${name} is not in ${environment}`,
+            `${name} is not in ${shortEnvironment(environment)}`,
             "Applications that evaluate it get the default in their code.",
             writes &&
               names

@@ -51,7 +51,15 @@ import { publishNow, review, switchOrReview, switched } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { activeRollouts } from "./rollout_marks.js";
-import { fullName, labelOf, labelled, prefixesOf, shortName, titleIn } from "./scope.js";
+import {
+  fullName,
+  labelOf,
+  labelled,
+  prefixesOf,
+  shortEnvironment,
+  shortName,
+  titleIn,
+} from "./scope.js";
 import { urlOf } from "./store.js";
 import { importFile } from "./transfer.js";
 import { address } from "./view.js";
@@ -81,7 +89,7 @@ async function describeEndedRollout(names, environment) {
 /** Switches flags at once, unless that is in production or affects anything else. */
 export async function switchFlags(store, names, environment, on) {
   const subject = names.length > 1 ? plural(names.length, "flag") : names[0],
-    what = `${subject} in ${environment}`,
+    what = `${subject} in ${shortEnvironment(environment)}`,
     state = on ? "on" : "off";
   if (switching.has(what)) return;
   switching.add(what);
@@ -91,7 +99,9 @@ export async function switchFlags(store, names, environment, on) {
     item.rebased = (mine, _, now) => switched(item, now, isOn(mine));
     return Object.assign(item, { op: `switch_${state}` });
   });
-  const said = `${subject} ${names.length > 1 ? "are" : "is"} ${state} in ${environment}.`;
+  const said =
+    `${subject} ${names.length > 1 ? "are" : "is"} ${state} ` +
+    `in ${shortEnvironment(environment)}.`;
   return switchOrReview(items, {
     verb: `Switch ${state}`,
     what,
@@ -313,7 +323,7 @@ export async function flags(view) {
         "span",
         { class: (blocker ? blocked : words === "nobody") ? "with dormant" : "with" },
         toggle(
-          `${name} in ${environment}`,
+          `${name} in ${shortEnvironment(environment)}`,
           showsOn(d),
           canFlag("propose", environment, name)
             ? () => switchFlags(store, [name], environment, !showsOn(d))

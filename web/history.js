@@ -6,6 +6,7 @@ import { get } from "./http.js";
 import { chip, empty, failure, hint, line, link, select } from "./parts.js";
 import { can } from "./rights.js";
 import { restore } from "./rollback.js";
+import { shortEnvironment } from "./scope.js";
 import { normalized, urlOf } from "./store.js";
 import { previewOf } from "./value.js";
 
@@ -111,7 +112,10 @@ export function history(kind, key, environment) {
     const page = await versions(kind, key, environment, revision);
     all = [...all, ...page.items];
     if (!all.length)
-      return refill(node, empty("No history", `${environment} has no version of ${key}.`));
+      return refill(
+        node,
+        empty("No history", `${shortEnvironment(environment)} has no version of ${key}.`),
+      );
     refill(
       node,
       h("ul", { class: "card rows" }, all.map(version)),

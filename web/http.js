@@ -49,8 +49,16 @@ function hearAge(answer) {
   return answer;
 }
 
+/** @type {import("./scope.js").Project | null} */
+let project = null;
+/** The project to which the open view is narrowed. Requests name it to the server. */
+export const selectedProject = () => project;
+/** @param {import("./scope.js").Project | null} next */
+export const selectProject = (next) => void (project = next);
+
 async function send(method, path, body, headers, signal) {
   const all = { ...headers };
+  if (project) all["x-confman-project"] = project.name;
   if (body !== undefined) all["content-type"] ??= "application/json";
   try {
     return hearAge(

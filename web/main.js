@@ -1,7 +1,17 @@
 // The frame: opens the view that the address names, and handles Back, the session and the keyboard.
 import { h, ago, clock, complain, dialog } from "./dom.js";
 import { health, onHealth, recheck, signedInUser, watchHealth } from "./health.js";
-import { comeBack, login, logout, onAge, onSession, refresh, renew, who } from "./http.js";
+import {
+  comeBack,
+  login,
+  logout,
+  onAge,
+  onSession,
+  refresh,
+  renew,
+  selectProject,
+  who,
+} from "./http.js";
 import { drawNavigation, findUsedViews, side, tabbar } from "./navigation.js";
 import { empty, facts, phone } from "./parts.js";
 import { enterProject } from "./project.js";
@@ -42,6 +52,7 @@ function navigation() {
 const findUsed = () => findUsedViews().then(navigation);
 
 async function open(opened) {
+  selectProject(null);
   if (projectOf(opened.name, opened.parameters) && !(await enterProject(opened))) return;
   await VIEWS[opened.name].open(opened);
 }

@@ -3,9 +3,10 @@ import { h, button, complain, count, menu, plural, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { emergencyBanners } from "./emergency.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
-import { get, peek, renew } from "./http.js";
+import { get, peek, renew, selectProject } from "./http.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
 import { keysCard, membersCard } from "./project_access.js";
+import { environmentsCard } from "./project_environments.js";
 import { deleteProject, editProject } from "./project_form.js";
 import { rollBackProject } from "./project_rollback.js";
 import { sharesCard } from "./project_shares.js";
@@ -17,6 +18,7 @@ import {
   mayManage,
   prefixesOf,
   projectPath,
+  readOwnEnvironments,
   reviewRules,
   secretEnvironments,
   shortName,
@@ -57,12 +59,14 @@ export async function enterProject(view) {
   let project;
   try {
     project = await get(projectPath(name));
+    project.own = (await readOwnEnvironments(name)) ?? [];
   } catch (e) {
     if (!view.closed) view.root.append(pageHead(name), card("", failure(e, `the project ${name}`)));
     return false;
   }
   if (view.closed) return false;
   view.project = project;
+  selectProject(project);
   if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
     .filter(([x]) => x !== "audit" || mayManage(project))
@@ -258,9 +262,16 @@ export async function project(view) {
   let latest = project;
   const [shares, readShares] = sharesCard(project);
   const drawAccess = () =>
-    update(access, membersCard(latest, changed), keysCard(latest, changed), shares);
+    update(
+      access,
+      membersCard(latest, changed),
+      keysCard(latest, changed),
+      environmentsCard(latest),
+      shares,
+    );
   async function read() {
     const now = await peek(projectPath(latest.name));
+    if (now) now.own = (await readOwnEnvironments(latest.name)) ?? latest.own;
     if (!now || view.closed) return;
     const redraws = now.version !== latest.version || now.role !== latest.role;
     latest = now;

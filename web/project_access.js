@@ -4,7 +4,7 @@ import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { bindingFields, readIssuers } from "./issuers.js";
 import { addButton, card, checkbox, cut, hint, input, padded, rowButton, select } from "./parts.js";
-import { labelled, mayManage, projectPath } from "./scope.js";
+import { labelled, mayManage, projectPath, shortEnvironment } from "./scope.js";
 
 /** @typedef {import("./scope.js").Project} Project */
 
@@ -110,8 +110,9 @@ const originsField = (box) =>
   field("Origins", box, "Addresses with their scheme, separated by commas. Phones need none.");
 
 /** @type {(key: import("./scope.js").Key) => string} */
-function useOf({ role, environment, origins = [], issuer, subject }) {
-  const pages = origins.join(", ");
+function useOf({ role, environment: full = "", origins = [], issuer, subject }) {
+  const pages = origins.join(", "),
+    environment = shortEnvironment(full);
   if (role === "public") return `public in ${environment}, for ${pages || "no web page"}`;
   const use = environment ? `application in ${environment}` : "CI";
   if (subject) return `${use}, for ${subject} of ${issuer}`;

@@ -3,7 +3,7 @@ import { h, count, dialog, explain, field, orStay, plural, refill } from "./dom.
 import { call, queryOf } from "./http.js";
 import { checkbox, cut, hint, select, table } from "./parts.js";
 import { review, withFaults } from "./publish.js";
-import { labelled } from "./scope.js";
+import { labelled, shortEnvironment } from "./scope.js";
 import { previewOf } from "./value.js";
 
 /** @type {(item: any, side: "from" | "to") => HTMLElement} */
@@ -11,7 +11,12 @@ function valueCell(item, side) {
   const x = (item.effective ?? item)[side];
   if (!x) return hint(item.change === (side === "to" ? "removed" : "added") ? "–" : "not shown");
   const text = x.audience ?? previewOf(x);
-  return h("span", {}, cut(text, "mono"), x.inherited && hint(` from ${x.environment}`));
+  return h(
+    "span",
+    {},
+    cut(text, "mono"),
+    x.inherited && hint(` from ${shortEnvironment(x.environment)}`),
+  );
 }
 
 /**

@@ -24,6 +24,7 @@ import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { affectsOthers, reachSentences, reachVerdicts } from "./reach.js";
 import { WAIVERS, faultsOf, placedFaults } from "./refusal.js";
 import { startRollout } from "./rollout_start.js";
+import { shortEnvironment } from "./scope.js";
 import { urlOf } from "./store.js";
 
 export const TXN_MAX = 60; // changes of one transaction that has a reason
@@ -123,7 +124,10 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
       "p",
       { class: "change" },
       h("b", {}, TITLES[kind]?.(key) ?? key),
-      hint(`${environment ? ` in ${environment}` : ""}, ${change}; its values are not shown`),
+      hint(
+        `${environment ? ` in ${shortEnvironment(environment)}` : ""}, ` +
+          `${change}; its values are not shown`,
+      ),
     );
   if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);
@@ -147,7 +151,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
       {},
       h("b", {}, TITLES[kind]?.(key) ?? key),
       hint(
-        environment ? ` in ${environment}, ` : ", ",
+        environment ? ` in ${shortEnvironment(environment)}, ` : ", ",
         earlier ? `after draft ${earlier}` : what,
         before?.type &&
           after?.type &&

@@ -2,6 +2,7 @@
 // dry runs, drafts and refusals.
 import { plural } from "./dom.js";
 import { verdict } from "./parts.js";
+import { shortEnvironment } from "./scope.js";
 
 /**
  * @typedef {{name?: string, approvals: number, rollout: boolean}} Guard
@@ -42,7 +43,9 @@ const describeDependents = ({ dependents, more_dependents }) =>
 
 /** @param {Source} [source] */
 const describeSource = (source) =>
-  source ? `${JSON.stringify(source.value)} (from ${source.environment})` : "no value";
+  source
+    ? `${JSON.stringify(source.value)} (from ${shortEnvironment(source.environment)})`
+    : "no value";
 
 /** @param {Inherited} inherited */
 const describeInherited = ({ kind, key, from, to }) =>

@@ -1,6 +1,6 @@
 // What belongs to a project. A view whose URL has the parameter "project" shows only that.
 import { plural } from "./dom.js";
-import { peek, who } from "./http.js";
+import { peek, selectedProject, who } from "./http.js";
 import { mayAll, mayBelow, secretKey } from "./rights.js";
 
 /**
@@ -10,7 +10,9 @@ import { mayAll, mayBelow, secretKey } from "./rights.js";
  *   service_namespaces: Record<string, string>, version: number, role?: string,
  *   git_review?: string[], git_key?: string, emergencies?: string,
  *   unreviewed_emergencies?: number[],
- *   members?: Member[], keys?: Key[]}} Project
+ *   members?: Member[], keys?: Key[], own?: OwnEnvironment[]}} Project
+ * @typedef {{name: string, full_name: string, parent: string, reviewed: boolean, personal: boolean,
+ *   created_by?: string, expires?: string}} OwnEnvironment
  * @typedef {{user: string, role: string, environment?: string, disabled?: boolean}} Member
  * @typedef {{name: string, role: string, environment?: string, origins?: string[],
  *   issuer?: string, subject?: string, expires_at_ms?: number}} Key
@@ -24,6 +26,29 @@ export const projectPath = (name) => `/v1/projects/${encodeURIComponent(name)}`;
  * @returns {Promise<Project[] | null>}
  */
 export const readProjects = async () => (await peek("/v1/projects"))?.projects ?? null;
+
+/**
+ * Returns the environments that the project has added for itself, with the full names of their
+ * parents, or null if they cannot be read.
+ * @param {string} name
+ * @returns {Promise<OwnEnvironment[] | null>}
+ */
+export async function readOwnEnvironments(name) {
+  /** @type {(OwnEnvironment & {own: boolean})[] | undefined} */
+  const all = (await peek(`${projectPath(name)}/environments`))?.environments;
+  if (!all) return null;
+  const fullName = (/** @type {string} */ x) => all.find((e) => e.name === x)?.full_name ?? x;
+  return all.filter((x) => x.own).map((x) => ({ ...x, parent: fullName(x.parent) }));
+}
+
+/**
+ * The names of the project's folders of secrets.
+ * @type {(project: Project) => string[]}
+ */
+export const secretFolders = (project) => [
+  ...project.environments,
+  ...(project.own ?? []).map((x) => x.name),
+];
 
 /**
  * Whether the user has one of these roles, or any, in this project, or in any.
@@ -43,7 +68,7 @@ export const mayAskWhoCan = (project) => mayAll() || isInProject(project, /^(own
 
 /** @type {(project: Project, right: string) => string[]} */
 export const secretEnvironments = (project, right) =>
-  project.environments.filter((x) => mayBelow(right, secretKey(project.name, `${x}/`)));
+  secretFolders(project).filter((x) => mayBelow(right, secretKey(project.name, `${x}/`)));
 
 /**
  * The prefixes of a project's configs or flags. Short names are relative to the first.
@@ -63,8 +88,18 @@ export const fullName = (project, kind, name) =>
   prefixesOf(project, kind)[0] + shortName(project, kind, name);
 
 /** @type {(project: Project | null, environment: string) => string} */
-export const labelOf = (project, environment) =>
-  project?.reviewed.includes(environment) ? `${environment} (reviewed)` : environment;
+export function labelOf(project, environment) {
+  const own = project?.own?.find((x) => x.full_name === environment),
+    name = own?.name ?? environment;
+  return own?.reviewed || project?.reviewed.includes(environment) ? `${name} (reviewed)` : name;
+}
+
+/**
+ * Inside a project, its own environments go by their short names.
+ * @type {(environment: string) => string}
+ */
+export const shortEnvironment = (environment) =>
+  selectedProject()?.own?.find((x) => x.full_name === environment)?.name ?? environment;
 
 /** @type {(project: Project | null, names: string[]) => import("./parts.js").Choice[]} */
 export const labelled = (project, names) => names.map((x) => [x, labelOf(project, x)]);

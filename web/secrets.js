@@ -40,7 +40,7 @@ import {
 } from "./parts.js";
 import { may, mayAllBelow, mayBelow, secretKey } from "./rights.js";
 import { followRotations } from "./rotations.js";
-import { labelled, mayAskWhoCan, secretEnvironments, titleIn } from "./scope.js";
+import { labelled, mayAskWhoCan, secretEnvironments, secretFolders, titleIn } from "./scope.js";
 import { sealBanner, sealStatus } from "./seal.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { secretUsers } from "./secret_users.js";
@@ -285,7 +285,8 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
     if (await write(namespace, path, version, old.data)) changed();
   }
   // In a project, a reference names the folder of whichever environment is being read.
-  const environment = view.project?.environments.find((x) => path.startsWith(`${x}/`)),
+  const environment =
+      view.project && secretFolders(view.project).find((x) => path.startsWith(`${x}/`)),
     referred = environment ? `@env${path.slice(environment.length)}` : path;
   view.drawer({
     title: path,

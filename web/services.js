@@ -113,7 +113,10 @@ export async function findServices(project, text) {
   const q = text || (project?.services.length === 1 ? project.services[0] : "");
   const { items } = await searchServer({ kind: "service", q });
   if (!project) return items;
-  const namespaces = Object.values(project.service_namespaces);
+  const namespaces = [
+    ...Object.values(project.service_namespaces),
+    ...(project.own ?? []).map((x) => x.full_name),
+  ];
   return items.filter((s) => project.services.includes(s.name) && namespaces.includes(s.namespace));
 }
 

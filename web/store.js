@@ -52,7 +52,8 @@ export class Store {
   }
   // A subscription to an environment's own values does not report a change of its parent.
   async readParents() {
-    this.known = (await peek("/v1/environments"))?.items ?? this.known;
+    const shared = (await peek("/v1/environments"))?.items;
+    if (shared) this.known = [...shared, ...this.known.filter((x) => x.own)];
     const isCurrent = ([name, chain]) => chain.join("/") === chainOf(this.known, name).join("/");
     if ([...this.chains].every(isCurrent)) return;
     this.chains.clear();

@@ -42,7 +42,7 @@ static void print_source(FILE *to, const json_t *side, char sign)
     buf_open(&b, &cli_heap);
     jsonr_write_lossless(json_object_get(side, "value"), &b);
     fprintf(to, "    %c %.*s (from %s)\n", sign, SPAN_ARG(buf_all(&b)),
-            terminal_escape_single_line(jsonr_get_string(side, "environment")));
+            terminal_escape_single_line(cli_environment_of(side)));
     buf_close(&b);
 }
 
@@ -79,7 +79,7 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
         const json_t *guards = json_object_get(one, "guards");
         const json_t *dependents = json_object_get(one, "dependents");
         fprintf(to, "%s %s\n", terminal_stdout_is_tty() ? "this affects" : "reaches environment",
-                terminal_escape_single_line(jsonr_get_string(one, "environment")));
+                terminal_escape_single_line(cli_environment_of(one)));
         json_array_foreach(guards, k, x)
         {
             print_reached_guard(to, x, false);

@@ -33,6 +33,14 @@ static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct
     return status;
 }
 
+/* No project has a name that a header cannot hold, and short_names_expand reports that. */
+static struct span selected_project(const struct options *o)
+{
+    const char *name = o->project ? o->project : "";
+    return name[strspn(name, "abcdefghijklmnopqrstuvwxyz0123456789-")] ? SPAN_NONE
+                                                                       : span_text(name);
+}
+
 static int begin_http(struct client *c, const char *method, const char *path, bool over)
 {
     struct buf bearer, target;
@@ -46,7 +54,7 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     buf_text(&target, path);
     path_query(&target, "consistency", c->options->consistency);
     path_number(&target, "confirm_deletions", c->options->confirm_deletions);
-    struct http_header headers[7] = {
+    struct http_header headers[9] = {
         { SPAN(":method"), span_text(method) },
         { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
         { SPAN(":authority"), span_text(c->authority) },
@@ -56,6 +64,10 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
         client_add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
     n = client_add_header(headers, n, "x-confman-session",
                           span_text(cli_get_session_token(c->options)));
+    n = client_add_header(headers, n, "x-confman-project", selected_project(c->options));
+    if (c->options->own_environment)
+        n = client_add_header(headers, n, "x-confman-environment",
+                              span_text(c->options->own_environment));
     if (c->options->precondition && strcmp(method, "GET") != 0)
         n = client_add_header(headers, n, c->options->precondition, SPAN("*"));
     client_clear_response(c);

@@ -175,6 +175,28 @@ static bool exists_in_home_region(const struct options *o, const char *name)
     return exists;
 }
 
+static bool is_own_environment(const struct options *o, const char *name)
+{
+    struct buf path;
+    const json_t *one;
+    size_t i;
+    bool found = false;
+    if (!o->project)
+        return false;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/projects/%s/environments", o->project);
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    json_array_foreach(json_object_get(list, "environments"), i, one)
+    {
+        found = found ||
+                span_equal(jsonr_get_text(one, "name"), cli_short_environment(span_text(name))) ||
+                (jsonr_get_bool(one, "personal") && strcmp(name, "personal") == 0);
+    }
+    json_decref(list);
+    buf_close(&path);
+    return found;
+}
+
 bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
 {
     struct buf path;
@@ -195,7 +217,7 @@ bool cli_warn_if_unknown_environment(const struct options *o, const char *name)
                 strcmp(jsonr_get_string(one, "parent"), name) == 0;
         suggestion = suggestion ? suggestion : nearest_word(name, &listed, 1);
     }
-    known = known || has_flags(o, name) ||
+    known = known || is_own_environment(o, name) || has_flags(o, name) ||
             (o->verb->effect != VERB_READS && exists_in_home_region(o, name));
     if (!known && suggestion)
         fprintf(stderr, "note: environment %s does not exist; did you mean %s?\n", name,

@@ -1,4 +1,5 @@
 #include <stdlib.h>
+#include <string.h>
 #include "base/check.h"
 #include "cli/options.h"
 #include "cli/output.h"
@@ -124,4 +125,30 @@ struct span prefix_end_of(struct span *key, struct arena *arena)
     memcpy(bytes, end.data, end.len);
     bytes[end.len - 1]++;
     return span_of(bytes, end.len);
+}
+
+static const char *selected_project;
+static const json_t *shared_environments;
+
+void cli_shorten_environments_of(const char *project, const json_t *record)
+{
+    selected_project = project;
+    shared_environments = json_object_get(record, "environments");
+}
+
+struct span cli_short_environment(struct span name)
+{
+    struct span rest = name;
+    if (!selected_project || !span_is(span_cut(&rest, '.'), selected_project) || !rest.len)
+        return name;
+    for (size_t i = 0; i < json_array_size(shared_environments); i++)
+        if (span_equal(jsonr_string_to_span(json_array_get(shared_environments, i)), name))
+            return name;
+    return rest;
+}
+
+const char *cli_environment_of(const json_t *item)
+{
+    const char *name = jsonr_get_string(item, "environment");
+    return name + strlen(name) - cli_short_environment(span_text(name)).len;
 }

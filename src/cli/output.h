@@ -23,6 +23,13 @@ void write_name(struct span s);
 void print_name(struct span s);
 void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);
 
+/* From now on, output has the short names of this project's own environments. `record` is the
+ * project's, or NULL; both arguments must stay valid. */
+void cli_shorten_environments_of(const char *project, const json_t *record);
+struct span cli_short_environment(struct span name);
+/* Returns the item's field "environment", shortened. */
+const char *cli_environment_of(const json_t *item);
+
 /* Returns the end of the range that the options select, or "" for a single key. May change *key. */
 struct span range_end_of(const struct options *o, struct span *key, struct arena *arena);
 /* Returns the end of the range of all keys that start with *key. An empty *key is changed to "\0",

@@ -268,8 +268,9 @@ static const char *advise(const struct cli_command *c, const char *word)
         { NULL, "current-context", "use confman context show" },
         { "project", "use switch select", "set CONFMAN_PROJECT, or give --project" },
         { "environment", "use switch select", "give -e NAME to each command" },
-        { "environment", "create add new",
-          "confman environment set NAME creates one; --parent sets what it inherits" },
+        { "environment", "create new",
+          "confman environment add NAME adds one to a project, and confman environment set NAME "
+          "creates a shared one" },
         { "config flag schema guard secret service service-account quota",
           "create add new update edit", "use the verb set, which creates or replaces" },
         { "flag", "on off toggle", "use the verbs enable and disable" },

@@ -239,7 +239,9 @@ void table_add_cell(struct table *t, const char *format, ...)
 static void append_field(const struct column *c, const json_t *item, struct buf *out)
 {
     const json_t *v = json_object_get(item, c->field);
-    if (json_string_length(v))
+    if (json_string_length(v) && c->kind == COLUMN_ENVIRONMENT)
+        buf_span(out, cli_short_environment(jsonr_string_to_span(v)));
+    else if (json_string_length(v))
         buf_span(out, jsonr_string_to_span(v));
     else if (v && !json_is_null(v) && !json_is_string(v))
         jsonr_write_lossless(v, out);

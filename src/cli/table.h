@@ -12,9 +12,10 @@ enum {
 
 enum column_kind {
     COLUMN_TEXT,
-    COLUMN_NUMBER, /* a missing field counts as 0 */
-    COLUMN_TIME,   /* RFC 3339 or Unix milliseconds; a terminal shows local time */
-    COLUMN_SIZE,   /* a terminal shows each number in the cell as a size, such as 1.5 MiB */
+    COLUMN_NUMBER,      /* a missing field counts as 0 */
+    COLUMN_TIME,        /* RFC 3339 or Unix milliseconds; a terminal shows local time */
+    COLUMN_SIZE,        /* a terminal shows each number in the cell as a size, such as 1.5 MiB */
+    COLUMN_ENVIRONMENT, /* a project's own environment gets its short name */
 };
 
 struct column {

@@ -395,7 +395,7 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     buf_open(&bearer, &c->alloc);
     buf_text(&bearer, "Bearer ");
     buf_span(&bearer, buf_all(&c->token));
-    struct http_header headers[13] = {
+    struct http_header headers[15] = {
         { SPAN(":method"), buf_all(&call->method) },
         { SPAN(":scheme"), k->tls ? SPAN("https") : SPAN("http") },
         { SPAN(":authority"), span_text(k->authority) },
@@ -411,6 +411,12 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     if (call->body.len)
         headers[n++] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
     headers[n++] = (struct http_header){ SPAN("x-confman-client"), buf_all(&c->labels) };
+    if (c->project)
+        headers[n++] = (struct http_header){ SPAN("x-confman-project"), span_text(c->project) };
+    /* With both, the server looks services up as it does for a key of that environment. */
+    if (c->project && c->environment && !call->writes)
+        headers[n++] =
+            (struct http_header){ SPAN("x-confman-environment"), span_text(c->environment) };
     if (call->stream)
         headers[n++] = (struct http_header){ SPAN("x-confman-acks"), SPAN("applied") };
     if (call->id.len)

@@ -72,8 +72,8 @@ CONFMAN_API const char *confman_version(void);
 
 /* Begin with CONFMAN_OPTIONS, then set what is wanted. NULL and 0 take the value of the variable
  * that the SDKs read, or else the default: CONFMAN_ENDPOINT, CONFMAN_CACERT, CONFMAN_CERT,
- * CONFMAN_KEY, CONFMAN_TIMEOUT, CONFMAN_INSECURE_SKIP_TLS_VERIFY, CONFMAN_CLIENT, CONFMAN_INSTANCE
- * and CONFMAN_STRICT_READS. Without a user, token or token_file, the credentials come from
+ * CONFMAN_KEY, CONFMAN_TIMEOUT, CONFMAN_INSECURE_SKIP_TLS_VERIFY, CONFMAN_CLIENT, CONFMAN_INSTANCE,
+ * CONFMAN_STRICT_READS, CONFMAN_PROJECT and CONFMAN_ENVIRONMENT. Without a user, token or token_file, the credentials come from
  * CONFMAN_TOKEN, CONFMAN_TOKEN_FILE, or CONFMAN_USER and CONFMAN_PASSWORD_FILE. */
 struct confman_options {
     size_t size; /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
@@ -100,11 +100,14 @@ struct confman_options {
      * been CONFMAN_STALE for timeout_ms. */
     int strict_reads;
     int ignore_variables; /* not 0: no variable but CONFMAN_LABELS is read */
+    /* In this project, its own environments go by their short names. A key needs none. */
+    const char *project;
+    const char *environment; /* of the calls that name none */
 };
 #define CONFMAN_OPTIONS                                                                            \
     {                                                                                              \
         sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,   \
-            NULL, 0, NULL, NULL, 0, 0                                                              \
+            NULL, 0, NULL, NULL, 0, 0, NULL, NULL                                                  \
     }
 
 struct confman;

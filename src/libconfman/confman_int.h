@@ -325,6 +325,7 @@ struct confman {
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels; /* X-Confman-Client */
+    char *project;     /* X-Confman-Project, or NULL */
     bool stream_stale; /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;

@@ -174,7 +174,6 @@ static enum confman_code take_variables(struct opening *p)
 {
     if (p->o->ignore_variables)
         return CONFMAN_OK;
-    p->c->environment = copy_text(variable_value("CONFMAN_ENVIRONMENT"));
     p->c->cache_file = copy_text(variable_value("CONFMAN_CACHE_FILE"));
     return variables_complete_options(p->o, &p->arena, p->error);
 }
@@ -232,6 +231,13 @@ static void do_open(void *context)
     c->next_copy = 1;
     c->stay = o->stay;
     c->strict = o->strict_reads;
+    c->environment = copy_text(o->environment);
+    c->project = copy_text(o->project && o->project[0] ? o->project : NULL);
+    if (c->project && (!is_token(c->project) || (c->environment && !is_token(c->environment)))) {
+        error_set(p->error, CONFMAN_INVALID,
+                  "the name of the project or environment has characters that no name has");
+        return;
+    }
     if (!take_names(p) || take_credentials(p) != CONFMAN_OK)
         return;
     if (take_endpoints(p, o->endpoints ? o->endpoints : "127.0.0.1:2379") != CONFMAN_OK ||
@@ -262,6 +268,7 @@ static void free_all(struct confman *c)
     }
     free(c->next_token);
     free(c->environment);
+    free(c->project);
     free(c->cache_file);
     free(c->token_file);
     if (c->loop)

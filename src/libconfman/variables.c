@@ -73,6 +73,8 @@ enum confman_code variables_complete_options(struct confman_options *o, struct a
     default_to(&o->key_file, "CONFMAN_KEY");
     default_to(&o->client, "CONFMAN_CLIENT");
     default_to(&o->instance, "CONFMAN_INSTANCE");
+    default_to(&o->project, "CONFMAN_PROJECT");
+    default_to(&o->environment, "CONFMAN_ENVIRONMENT");
     if (!read_switch("CONFMAN_INSECURE_SKIP_TLS_VERIFY", &o->insecure_skip_verify, error) ||
         !read_switch("CONFMAN_STRICT_READS", &o->strict_reads, error))
         return error->code;

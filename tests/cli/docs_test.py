@@ -43,6 +43,7 @@ SERVERS = {
     "secrets.md": ["--seal-key-file", "seal.key"],
     "seal.md": ["--seal-key-file", "seal.key"],
     "audit.md": ["--audit-log", "audit.log"],
+    "environments.md": ["--seal-key-file", "seal.key"],
     "values.md": ["--seal-key-file", "seal.key"],
     "backup.md": ["--seal-key-file", "seal.key"],
     "sealed.md": ["--seal-key-file", "seal.key"],

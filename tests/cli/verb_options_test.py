@@ -69,6 +69,7 @@ CASES = {
        for verb, rest in (("project member add", " team ann --as viewer"),
                           ("project member remove", " team ann"), ("user grant-role", " ann r"),
                           ("user revoke-role", " ann r"))},
+    ("environment add", "personal"): ("environment add --parent child --project team", None),
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)
        for verb in ("grant", "revoke") for option in ("namespace", "services")},

@@ -54,6 +54,7 @@ context add old --endpoint 127.0.0.1:1
 context unset
 project create team --environments child --owner root
 issuer add k8s k8s --keys-file jwks.json
+environment add pr --parent child --ttl 1h --project team
 project key add team --ci
 project create friend --environments child
 config set team/a 1 --environment child
@@ -97,6 +98,8 @@ environment get child
 environment history child
 environment set other --parent default
 environment delete child
+environment add qa --parent child --project team
+environment remove pr --project team
 deliveries
 diff k --from 1
 promote k --from default --to child

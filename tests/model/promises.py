@@ -160,7 +160,7 @@ def revoked_credentials_fail(world, step):
 
 # ---- What confman reports is true. ----
 
-@promise(lambda m, keys: (m.users, m.grants, m.denies, m.guards,
+@promise(lambda m, keys: (m.users, m.grants, m.denies, m.guards, m.previews,
                           [m.source(env, name) for _, env, name in WHO_CAN]))
 def who_can_is_true(world, step):
     m = world.m
@@ -264,3 +264,20 @@ def every_environment_loads(world, step):
                      {(env, item["key"]): item.get("unresolved", item["value"]) for item in items},
                      {(env, name): m.resolve(env, name) for name in m.names(env)
                       if name.startswith(prefix) and not is_flag(name)})
+
+
+@promise(stored("previews", "values", "secrets", "users",
+                prefixes=["env-own/", "config/", "secret/"]))
+def previews_load_what_their_parent_does(world, step):
+    m = world.m
+    listed = world.root.get("projects/shop/environments")["environments"]
+    expect_equal("the previews", {e["name"]: (e["parent"], e["personal"], e["created_by"])
+                                  for e in listed if e["own"]},
+                 {name: ("dev", one.personal, user_name(one.creator))
+                  for name, one in m.previews.items()})
+    for name in m.previews:
+        items = list_configs(world, f"resolve=true&environment=shop.{name}&prefix=shop/")
+        expect_equal("the configs of a preview",
+                     {item["key"]: item.get("unresolved", item["value"]) for item in items},
+                     {key: m.resolve("dev", key) for key in m.names("dev")
+                      if key.startswith("shop/")})

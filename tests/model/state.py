@@ -79,6 +79,12 @@ class Rollout(NamedTuple):
     reaches_all: bool = False   # or only the canaries
 
 
+class Preview(NamedTuple):
+    """A short-lived or personal environment of shop. Its parent is dev."""
+    creator: str
+    personal: bool
+
+
 class App(NamedTuple):
     name: str
     kind: str               # sdk; or `confman run`, which does a restart or a reload
@@ -148,6 +154,7 @@ class State:
         self.denies: dict[str, str] = {}    # the secret that a role's Vault policy denies
         self.drafts: dict[str, Draft] = {}
         self.rollout: Rollout | None = None
+        self.previews: dict[str, Preview] = {}
         self.directories: dict[str, Any] = {}
         self.has_aborted = False    # whether a rollout was ever rolled back
         self.epoch = 0          # counts the changes that may outdate a draft or rollout
@@ -284,10 +291,14 @@ class State:
             level = self.grants.get((role, env), "")
             is_misc = name.removeprefix("secret/").startswith("misc")
             return role == "root" or is_misc and level in ("write", verb)
+        if kind.startswith("app-shop."):    # A preview reads what its parent does.
+            kind = "app-dev"
         if area_of(name) != project:
             return False
         if env == "secret":
             env = name.split("/")[1]
+            if (role, env, verb) == ("ci@shop", "dev", "read"):     # It can have a preview's key.
+                return bool(self.previews)
             return (kind in ("approver", "owner") or (kind, env) == ("developer", "dev") or
                     (kind, verb) == ("app-" + env, "read"))
         if kind.startswith("app-"):

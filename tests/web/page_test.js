@@ -38,6 +38,7 @@ const tests = {
   ...require("./access_test.js"),
   ...require("./projects_test.js"),
   ...require("./issuers_test.js"),
+  ...require("./environments_test.js"),
   ...require("./deliveries_test.js"),
 };
 

@@ -174,17 +174,19 @@ struct instances *instances_open(const char *const *services, struct arena *aren
     return s;
 }
 
-/* Each environment of a project has its own namespace. For a key, the server chooses it. */
+/* Each environment of a project has its own namespace. The server chooses it for a key, and for an
+ * own environment, whose lookups fall back to its parent. */
 static int choose_namespace(const struct options *o, const char **ns)
 {
     const char *environment = option_text_or(o, "environment", "default");
     const json_t *namespaces = json_object_get(o->project_record, "service_namespaces");
     *ns = option_text(o, "ns");
-    if (*ns || !o->project ||
-        span_is(jsonr_get_text(o->project_record, "environment"), environment))
+    if (*ns || !o->project || strcmp(cli_environment_of(o->project_record), environment) == 0)
         return EXIT_DONE;
     *ns = json_string_value(json_object_get(namespaces, environment));
-    return *ns ? EXIT_DONE
+    bool may_be_own = namespaces && option_given(o, "environment");
+    return *ns || may_be_own
+               ? EXIT_DONE
                : cli_error(namespaces ? EXIT_USAGE : EXIT_UNREACHABLE,
                            "run: the namespace of the instances in environment %s is not known; "
                            "give --ns",

@@ -106,6 +106,8 @@ static int open_client(struct running *r, struct arena *arena)
     options.labels = labels_of(r, arena);
     options.instance = variable("CONFMAN_INSTANCE");
     options.ignore_variables = 1; /* A context may have overruled them. */
+    options.project = o->project;
+    options.environment = o->project ? option_text(o, "environment") : NULL;
     options.token_file = credentials_token_file(o);
     options.token = options.token_file ? NULL : o->token;
     if (!o->token && user.len) {

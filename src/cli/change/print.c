@@ -78,7 +78,7 @@ bool cli_describe_value(const json_t *item, const char *name, bool cut, struct b
     out->len = start + utf8_truncate(span_from(buf_all(out), start), max).len;
     buf_text(out, whole ? "" : "...");
     if (jsonr_get_bool(side, "inherited"))
-        buf_format(out, " (inherited from %s)", jsonr_get_string(side, "environment"));
+        buf_format(out, " (inherited from %s)", cli_environment_of(side));
     return whole &&
            (!audience || (json_object_size(value) == 1 && json_object_get(value, "percentage")));
 }
@@ -121,8 +121,7 @@ static void print_secret_versions(const json_t *item)
 static void print_item(const json_t *item)
 {
     static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
-    const char *change = jsonr_get_string(item, "change"),
-               *environment = jsonr_get_string(item, "environment");
+    const char *change = jsonr_get_string(item, "change"), *environment = cli_environment_of(item);
     const char *sign = "?", *kind = jsonr_get_string(item, "kind");
     bool terminal = isatty(STDOUT_FILENO), named = kind[0] && strcmp(kind, "config") != 0;
     const json_t *effective = json_object_get(item, "effective");
@@ -159,7 +158,7 @@ static void print_totals(const json_t *answer)
     size_t i;
     json_array_foreach(counts, i, x)
     {
-        const char *environment = jsonr_get_string(x, "environment");
+        const char *environment = cli_environment_of(x);
         long long added = jsonr_get_integer(x, "added"), deleted = jsonr_get_integer(x, "removed");
         printf("in %s: %lld added, %lld changed, %lld deleted\n",
                environment[0] ? terminal_escape_single_line(environment) : "no environment", added,

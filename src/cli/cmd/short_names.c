@@ -115,7 +115,8 @@ static int load_record(struct options *o, struct arena *arena)
 
 static const char *key_environment(const struct options *o)
 {
-    return json_string_value(json_object_get(o->project_record, "environment"));
+    bool is_key = json_is_string(json_object_get(o->project_record, "environment"));
+    return is_key ? cli_environment_of(o->project_record) : NULL;
 }
 
 /* A project's key selects that project. A service account that is older than projects may have
@@ -182,6 +183,51 @@ static int load_record_for_run(struct options *o, struct arena *arena)
 
 /* ---- environments ---- */
 
+static bool is_callers(const struct options *o, const json_t *environment)
+{
+    struct buf path;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/me");
+    json_t *me = door_try(o, "GET", &path, SPAN_NONE);
+    bool is =
+        me && span_equal(jsonr_get_text(me, "user"), jsonr_get_text(environment, "created_by"));
+    json_decref(me);
+    buf_close(&path);
+    return is;
+}
+
+/* Adds the project's own environments to the record, which has only the shared ones. Returns the
+ * short name of the one that `name` stands for, or else `name`, which may be NULL. The server
+ * resolves environments, but not the folders of secrets and the namespaces of services. */
+static const char *load_own_environments(const struct options *o, const char *name,
+                                         struct arena *arena)
+{
+    json_t *all = json_object_get(o->project_record, "environments"), *one;
+    json_t *namespaces = json_object_get(o->project_record, "service_namespaces");
+    struct buf path;
+    size_t i;
+    if (!all || (name && contains(all, span_text(name))))
+        return name;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/projects/%s/environments", o->project);
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    json_array_foreach(json_object_get(list, "environments"), i, one)
+    {
+        const char *own = jsonr_get_string(one, "name"), *full = jsonr_get_string(one, "full_name");
+        if (!jsonr_get_bool(one, "own") || contains(all, span_text(own)))
+            continue;
+        json_array_append_new(all, json_string(own));
+        json_object_set_new(namespaces, own, json_string(full));
+        if (name &&
+            (strcmp(name, full) == 0 || (strcmp(name, "personal") == 0 &&
+                                         jsonr_get_bool(one, "personal") && is_callers(o, one))))
+            name = arena_text(arena, span_text(own));
+    }
+    json_decref(list);
+    buf_close(&path);
+    return name;
+}
+
 /* Reports that the environment is missing or not one of the project's. */
 static int refuse_environment(const struct options *o, const char *what, const char *given)
 {
@@ -224,6 +270,9 @@ static int expand_secret(struct options *o, const char **name, struct arena *are
     const json_t *all = json_object_get(o->project_record, "environments");
     const char *given = option_text_if_declared(o, "environment");
     const char *chosen = given ? given : environment_of_variable();
+    if (*name && (chosen || strchr(*name, '/') || !key_environment(o)))
+        chosen = load_own_environments(o, chosen, arena);
+    given = given ? chosen : NULL;
     const char *environment = chosen ? chosen : key_environment(o);
     if (!*name)
         return given ? cli_error(EXIT_USAGE, "secret: the settings of a namespace apply in every "
@@ -259,7 +308,7 @@ static bool select_secrets(struct options *o)
 }
 
 /* Without -e, the server uses the namespace of a key's environment, or else "default". */
-static int select_services(struct options *o)
+static int select_services(struct options *o, struct arena *arena)
 {
     const char *option = verb_find_option(o->verb, "ns") >= 0 ? "ns" : "services";
     const char *given = option_text_or(o, "environment", environment_of_variable());
@@ -271,6 +320,7 @@ static int select_services(struct options *o)
         return EXIT_DONE;
     if (!given)
         return registers ? refuse_environment(o, "instances", NULL) : EXIT_DONE;
+    given = load_own_environments(o, given, arena);
     if (!namespaces)
         return cli_error(EXIT_UNREACHABLE,
                          "no server tells the namespace of the instances in "
@@ -278,7 +328,14 @@ static int select_services(struct options *o)
                          given);
     if (!json_is_string(json_object_get(namespaces, given)))
         return refuse_environment(o, NULL, given);
-    option_set(o, option, jsonr_get_string(namespaces, given));
+    struct span ns = jsonr_get_text(namespaces, given);
+    /* Only a lookup that names no namespace falls back to an own environment's parent. */
+    if (!registers && o->verb->names.kind == NAMES_SERVICE &&
+        cli_short_environment(ns).len < ns.len &&
+        (!key_environment(o) || strcmp(given, key_environment(o)) == 0))
+        o->own_environment = jsonr_get_string(namespaces, given);
+    else
+        option_set(o, option, jsonr_get_string(namespaces, given));
     return EXIT_DONE;
 }
 
@@ -366,7 +423,7 @@ static int expand_option(struct options *o, int i, struct arena *arena)
     if (kind == NAMES_NONE || !values->n || (kind == NAMES_SECRET && !select_secrets(o)))
         return EXIT_DONE;
     if (kind == NAMES_SERVICE)
-        return select_services(o);
+        return select_services(o, arena);
     for (int k = 0; k < values->n && status == EXIT_DONE; k++)
         status = expand_name(o, kind, &values->items[k], arena);
     return status;
@@ -403,8 +460,10 @@ static int expand(struct options *o, struct arena *arena)
     int status = EXIT_DONE;
     if (kind == NAMES_FULL)
         return EXIT_DONE;
-    if (reads_no_environment(o, kind))
+    if (reads_no_environment(o, kind)) {
+        (void)load_own_environments(o, NULL, arena);
         return refuse_environment(o, kind == NAMES_FLAG ? "flags" : "configs", NULL);
+    }
     if (o->verb->names.option)
         return expand_options(o, arena);
     if (option_flag_if_declared(o, "everything"))
@@ -413,7 +472,7 @@ static int expand(struct options *o, struct arena *arena)
                          "--project ''",
                          o->project);
     if (kind == NAMES_SERVICE)
-        status = select_services(o);
+        status = select_services(o, arena);
     else if (kind != NAMES_SECRET || select_secrets(o))
         status = expand_arguments(o, kind, arena);
     else if (option_text_if_declared(o, "environment"))
@@ -431,6 +490,7 @@ static int insert_project(struct options *o)
 {
     int min, max, at = o->verb->names.arg;
     verb_get_arg_count_range(o->verb, &min, &max);
+    cli_shorten_environments_of(o->n_args == max ? o->args[at] : o->project, NULL);
     if (o->n_args == max)
         return EXIT_DONE;
     if (!o->project)
@@ -471,12 +531,14 @@ int short_names_expand(struct options *o, struct arena *arena)
         load_record_of_key(o, arena);
     if (!o->project)
         return check_without_project(o);
+    cli_shorten_environments_of(o->project, o->project_record);
     cli_clear_session_token_unless_user_set(o);
     return status == EXIT_DONE ? expand(o, arena) : status;
 }
 
 void short_names_close(struct options *o)
 {
+    cli_shorten_environments_of(NULL, NULL);
     json_decref(o->project_record);
 }
 

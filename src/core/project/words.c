@@ -2,6 +2,7 @@
 #include "core/project/words.h"
 #include <string.h>
 #include "base/format.h"
+#include "base/text.h"
 
 enum { NAMES_SHOWN_MAX = 5 };
 
@@ -17,6 +18,9 @@ const char *project_role_noun(enum project_role_kind kind, struct arena *arena)
 
 const char *project_describe_role(struct project_role role, struct arena *arena)
 {
+    struct span rest = role.environment; /* An own environment goes by its short name. */
+    if (span_equal(span_cut(&rest, '.'), role.project) && rest.len)
+        role.environment = rest;
     return arena_format(arena, "%s of project %.*s%s%.*s", project_role_noun(role.kind, arena),
                         SPAN_ARG(role.project), role.environment.len ? " in " : "",
                         SPAN_ARG(role.environment));

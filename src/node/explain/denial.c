@@ -238,7 +238,9 @@ static const char *explain_to_member(const struct denial *d, const struct target
             return NULL;
         role = *d->role;
     }
-    return project_denial_text(role, describe_action(t, need.verb, d->arena),
+    struct target shown = *t;
+    shown.place = own_environment_shorten(d->machine->kv, role.project, t->place);
+    return project_denial_text(role, describe_action(&shown, need.verb, d->arena),
                                advise(d, role, t, need), d->arena);
 }
 

@@ -1,12 +1,8 @@
 """Importing this package fills the table of operations."""
-from model.operations import (access, bindings,
-                              configs, directories, emergencies,
-                              flag_environments, flag_writes, flags,
-                              large, public, restore, reviews, secrets, segments, settings,
-                              shares, waiting)
+from model.operations import (access, bindings, configs, directories, emergencies,
+                              flag_environments, flag_writes, flags, large, previews, public,
+                              restore, reviews, secrets, segments, settings, shares, waiting)
 
-__all__ = ["access", "bindings",
-           "configs", "directories", "emergencies",
-           "flag_environments", "flag_writes", "flags",
-           "large", "public", "restore", "reviews", "secrets", "segments", "settings",
-           "shares", "waiting"]
+__all__ = ["access", "bindings", "configs", "directories", "emergencies", "flag_environments",
+           "flag_writes", "flags", "large", "previews", "public", "restore", "reviews", "secrets",
+           "segments", "settings", "shares", "waiting"]

@@ -10,6 +10,7 @@
 #include "cli/cmd/access/project_share.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/config/own_environment.h"
 #include "cli/message.h"
 #include "cli/request.h"
 #include "cli/table.h"
@@ -141,6 +142,7 @@ static void print_outcome(const json_t *project, bool creates)
     if (dry || terminal_stdout_is_tty())
         print_settings(project);
     print_effects(project);
+    cli_print_missing_secrets(project);
     if (creates && !dry && terminal_stdout_is_tty())
         print_next_steps(project);
 }

@@ -2,6 +2,7 @@
 #include "cli/cmd/access/project_key.h"
 #include "base/text.h"
 #include "cli/cmd/cmd.h"
+#include "cli/cmd/config/own_environment.h"
 #include "cli/message.h"
 #include "cli/table.h"
 
@@ -16,7 +17,8 @@ void project_print_keys(const json_t *project)
     static const struct column columns[] = {
         { "KEY", "%s", .field = "name" },
         { "ROLE", "\t%s", .field = "role" },
-        { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
+        { "ENVIRONMENT", "\t%s", .field = "environment", .kind = COLUMN_ENVIRONMENT,
+          .otherwise = "-" },
         { "CREATED", "\t%s", .field = "created_at_ms", .kind = COLUMN_TIME },
         { "EXPIRES", "\t%s", .field = "expires_at_ms", .kind = COLUMN_TIME, .otherwise = "never" },
         { "SEEN BY", .pipe = "\t%s", .otherwise = "-" },
@@ -36,6 +38,7 @@ void project_print_new_key(const json_t *key)
         return;
     }
     print_template("{key}\n", key);
+    cli_print_missing_secrets(key);
     if (!terminal_stdout_is_tty())
         return;
     if (span_is(jsonr_get_text(key, "role"), "public"))

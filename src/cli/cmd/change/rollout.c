@@ -114,8 +114,7 @@ static void rollout_cells(struct table *t, const json_t *r)
     table_add_cell(t, "%lld of %lld", jsonr_get_integer(r, "wave"),
                    jsonr_get_integer(r, "wave_count"));
     struct buf *keys = table_add_cell_buffer(t);
-    buf_format(keys, "%s/%s", jsonr_get_string(first, "environment"),
-               jsonr_get_string(first, "key"));
+    buf_format(keys, "%s/%s", cli_environment_of(first), jsonr_get_string(first, "key"));
     if (json_array_size(changes) > 1)
         buf_format(keys, " and %zu more", json_array_size(changes) - 1);
     table_add_cell(t, "%s", cli_rollout_words(r, jsonr_get_string(r, "why")));

@@ -44,7 +44,7 @@ static void append_rollout_event(const json_t *c, struct buf *out)
 {
     const char *about = jsonr_get_string(c, "about"), *action = jsonr_get_string(c, "action");
     int id_length = (int)strcspn(about, ",");
-    buf_format(out, "%.*s of %s/%s %s", id_length, about, jsonr_get_string(c, "environment"),
+    buf_format(out, "%.*s of %s/%s %s", id_length, about, cli_environment_of(c),
                jsonr_get_string(c, "name"), strcmp(action, "undone") == 0 ? "rolled back" : action);
     if (about[id_length])
         buf_format(out, " %s%s", strcmp(action, "advanced") == 0 ? "to" : "in",
@@ -59,7 +59,7 @@ static void append_change(const json_t *c, struct buf *out)
         append_rollout_event(c, out);
         return;
     }
-    const char *scope = jsonr_get_string(c, "environment"), *about = jsonr_get_string(c, "about");
+    const char *scope = cli_environment_of(c), *about = jsonr_get_string(c, "about");
     json_t *version = json_object_get(c, "version");
     scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
     buf_format(out, "%s ", jsonr_get_string(c, "kind"));

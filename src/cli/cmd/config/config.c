@@ -107,7 +107,7 @@ static void add_row(struct table *t, const struct jdoc *item, bool history)
         table_add_cell(t, "(deleted)");
     else
         append_value(item, table_add_cell_buffer(t));
-    table_add_bytes_cell(t, text_of(item, "from"));
+    table_add_bytes_cell(t, cli_short_environment(text_of(item, "from")));
     table_add_bytes_cell(t, text_of(item, "rollout"));
     table_end_row(t, NULL);
 }

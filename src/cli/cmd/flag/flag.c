@@ -39,7 +39,7 @@ static const struct column list_columns[] = {
     { "WHO GETS IT", .pipe = NULL },
     { "LAST USED", NULL, .kind = COLUMN_TIME },
     { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
-    { "FROM", "\t(from %s)", .field = "from", .optional = true },
+    { "FROM", "\t(from %s)", .field = "from", .kind = COLUMN_ENVIRONMENT, .optional = true },
     { 0 },
 };
 

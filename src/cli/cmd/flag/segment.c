@@ -15,7 +15,7 @@ static int run_list(const struct options *o, struct arena *arena)
         { "VERSION", "\t%s", .field = "version", .kind = COLUMN_NUMBER },
         { "WHO IS IN IT", "\t%s", .field = "audience" },
         { "UPDATED", NULL, .field = "updated_at", .kind = COLUMN_TIME },
-        { "FROM", "\t(from %s)", .field = "from", .optional = true },
+        { "FROM", "\t(from %s)", .field = "from", .kind = COLUMN_ENVIRONMENT, .optional = true },
         { 0 },
     };
     json_t *items = json_array(), *all = json_pack("{s:o}", "segments", items), *first = NULL;

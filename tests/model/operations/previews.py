@@ -1,0 +1,108 @@
+"""Operations on the short-lived and personal environments of shop, and on their keys."""
+import re
+
+from model.state import Preview, Skip, User
+from model.step import Step
+
+NAMES = ("pr-1", "pr-2")
+PATH = "projects/shop/environments"
+
+
+def holds(m, who, *kinds):
+    return who == "root" or any(f"{kind}@shop" in m.roles(who) for kind in kinds)
+
+
+def needs_developer(m, who):
+    m.refuse(not holds(m, who, "developer", "approver", "owner", "ci"), "permission")
+
+
+class PreviewAdd(Step):
+    """Adds or renews a short-lived environment, or without a name a personal one."""
+    name: str | None
+    parent: str
+    outdates = False
+
+    @staticmethod
+    def pick(d, api):
+        d.area = "shop"
+        return dict(name=d.choice((*NAMES, None)),
+                    parent=d.choice(("dev", "dev", "dev", "prod", "default", "qa")))
+
+    def model(self, m):
+        name = self.name or self.who
+        if not self.name and (name in m.previews or "--" in name):
+            raise Skip
+        needs_developer(m, self.who)
+        m.refuse(self.parent != "dev", "a reviewed or foreign parent")
+        m.previews.setdefault(name, Preview(self.who, not self.name))
+
+    def rest(self, c):
+        kind = dict(name=self.name, ttl_s=86400) if self.name else dict(personal=True)
+        return c.rest("POST", PATH, dict(kind, parent=self.parent))
+
+    def cli(self, c):
+        kind = (self.name, "--ttl", "1d") if self.name else ("--personal",)
+        return c.cli("environment", "add", *kind, parent=self.parent, project="shop")
+
+
+class OnPreview(Step):
+    name: str
+    outdates = False
+
+    @property
+    def key(self):
+        return "shop--" + self.name
+
+    @staticmethod
+    def draw(d):
+        d.area = "shop"
+        return dict(name=d.one(d.m.previews))
+
+
+class PreviewKey(OnPreview):
+    @staticmethod
+    def pick(d, api):
+        return OnPreview.draw(d)
+
+    def model(self, m):
+        if self.name not in m.previews or self.key in m.users:
+            raise Skip
+        needs_developer(m, self.who)
+        m.users[self.key] = User(frozenset([f"app-shop.{self.name}@shop"]), m.epoch + 1,
+                                 holders=frozenset([self.who]))
+
+    def rest(self, c):
+        return c.rest("POST", "projects/shop/keys", dict(environment=self.name))
+
+    def cli(self, c):
+        return c.cli("project", "key", "add", "shop", environment=self.name)
+
+    def accepted(self, world, reply):
+        world.keep_token(self.key, re.search(r"cmk_[\w-]+", reply.text)[0])
+
+
+class PreviewRemove(OnPreview):
+    weight = 0.5
+
+    @staticmethod
+    def pick(d, api):
+        return OnPreview.draw(d)
+
+    def model(self, m):
+        if self.name not in m.previews:
+            raise Skip
+        needs_developer(m, self.who)
+        preview = m.previews.pop(self.name)
+        m.refuse(preview.personal and preview.creator != self.who and
+                 not holds(m, self.who, "approver", "owner"), "another's personal environment")
+        m.users.pop(self.key, None)
+
+    def rest(self, c):
+        return c.rest("DELETE", PATH, name=self.name)
+
+    def cli(self, c):
+        return c.cli("environment", "remove", self.name, project="shop")
+
+    def accepted(self, world, reply):
+        if self.key in world.tokens:
+            world.revoke(self.key)
