@@ -81,7 +81,9 @@ export function bindingFields(all, project) {
     audience = hint(""),
     help = "The claim sub of the tokens, such as system:serviceaccount:shop:web",
     more = h("div", { hidden: true }, field("Subject", subject, help), audience);
-  const choices = [["", "A secret, shown once"], ...all.map((x) => [x.name, `Tokens of ${x.name}`])];
+  /** @type {[string, string][]} */
+  const choices = [["", "A secret, shown once"]];
+  for (const { name } of all) choices.push([name, `Tokens of ${name}`]);
   const issuer = select("", choices, "", (to) => {
     const chosen = all.find((x) => x.name === to);
     more.hidden = !chosen;

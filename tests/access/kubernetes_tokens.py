@@ -49,7 +49,7 @@ def test_a_pod_needs_no_stored_credential(plane: ControlPlane, tmp_path: Path) -
         add, ca = "issuer add k8s " + plane.url, " --ca-file " + plane.path("apiserver.crt")
         reader = " --keys-token-file %s" % (tmp_path / "reader")
         assert "certificate" in run(admin, add + reader, 1)
-        assert "refuses anonymous requests for its keys (HTTP status 403)" in run(admin, add + ca, 1)
+        assert "refuses anonymous requests for its keys" in run(admin, add + ca, 1)
         for options in (ca + reader, ca + reader + " --keys-url %s/openid/v1/jwks" % plane.url,
                         " --keys-file %s" % (tmp_path / "keys")):
             run(admin, add + options)

@@ -1,6 +1,7 @@
 """An issuer with fixed keys, whose tokens act as keys of shop."""
 import json
 import time
+from typing import Any
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ed25519
@@ -8,7 +9,7 @@ from cryptography.hazmat.primitives.asymmetric import ed25519
 from lib.issuer import jwk_of
 
 ISSUER = "cluster"
-KEY = ed25519.Ed25519PrivateKey.generate()
+KEY: Any = ed25519.Ed25519PrivateKey.generate()
 SETTINGS = dict(url=ISSUER, keys=json.dumps(dict(keys=[jwk_of("one", KEY)])))
 
 

@@ -6,7 +6,7 @@ const { becomes, close, openShop } = require("./browser.js");
 const encode = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 
 module.exports = {
-  async issuers_tokens_act_as_bound_keys() {
+  async project_keys_are_bound_to_an_issuers_tokens() {
     const { publicKey, privateKey } = crypto.generateKeyPairSync("ed25519");
     const claims = { iss: "pods", sub: "<web>", aud: "confman/checkout", exp: 4e9 };
     const signed = `${encode({ alg: "EdDSA" })}.${encode(claims)}`;
