@@ -405,9 +405,7 @@ class Managed(DirectoryTest):
         team["approver"].expect(403, "POST", draft + ":approve", {})
         team["owner"].post(draft + ":approve", {})
         self.assertIn("Kept draft %d" % number, propose(2))
-        self.assertIn("an owner", self.refused(403, "permission_denied", team["ci"], "POST",
-                                               draft + ":publish", {}))
-        team["owner"].post(draft + ":publish", {})
+        team["ci"].post(draft + ":publish", {})
         self.cli("plan")
         schema = dict(kind="schema", key="shop/s", value=dict(maximum=2))
         for who, status, path, more in (

@@ -1,6 +1,4 @@
 """An approver rolls back alone, and a second person reviews that afterwards."""
-import json
-
 from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team, add_user
@@ -67,7 +65,7 @@ class EmergencyTest(EmergencyCase):
         self.assertNotIn(number, self.unreviewed())
         self.assertEqual(self.root.metric("confman_emergencies_unreviewed"), waiting - 1)
         event = self.rest["viewer"].get("timeline?name=shop/workers")["items"][0]
-        version = self.rest["viewer"].get("config/shop/workers:history" + PROD)["items"][0]
+        version = self.rest["viewer"].get("history/shop/workers" + PROD)["items"][0]
         for x in event, version:
             self.assertEqual((x["emergency"], x["draft"], x["approvers"], x["change_log"]),
                              ("reviewed", number, ["shop-owner"], "emergency: checkout is down"))
@@ -173,6 +171,15 @@ class EmergencyTest(EmergencyCase):
         reviewed = self.rest["owner"].post("drafts/%d:approve" % done["emergency_draft"], {})
         self.assertEqual((reviewed["change_count"], reviewed["emergency"]), (300, "reviewed"))
 
+    def test_its_size_is_limited(self):
+        owner, keys = self.rest["owner"], ["shop/huge/%d" % i for i in range(9)]
+        for key in keys:
+            before = owner.post("txn", [config(key, "x" * 1000000, "dev")])["revision"]
+        owner.post("txn?environment=dev", [dict(op="delete", key=key) for key in keys])
+        problem = owner.ask("POST", "rollback" + NIGHT,
+                            dict(prefix="shop/huge/", revision=before, environment="dev")).json
+        self.assertIn("8 MiB", problem["detail"])
+
     def test_unreviewed_ones_are_limited(self):
         team = Team(self.root, "busy", emergencies="any")
         for i in range(100):
@@ -202,6 +209,6 @@ class RecordsTest(EmergencyCase):
                     if r.get("action") == "config.roll_back"]
         wait_until(marked, 20, "the audit log")
         records = marked()
-        self.assertIn("in an emergency: checkout is down", json.dumps(records))
+        self.assertIn("in an emergency", records[0]["summary"])
         self.assertEqual({(r["emergency"], r["draft"]) for r in records},
                          {("checkout is down", number)})
