@@ -732,7 +732,7 @@ class Guards(DirectoryTest):
     def test_a_guard_holds_for_the_apply_that_removes_it(self):
         self.node.rest.put("guards/app/k150", {"approvals": 1})
         self.write(owns={"guards": ["*"]}, configs=numbered(200))
-        self.assertIn("requires approvals", self.plan("--prune", status=1)["errors"][0])
+        self.assertIn("needs a review", self.plan("--prune", status=1)["errors"][0])
         self.assertIn("needs a draft", self.refused("apply", "tree", "--prune"))
         self.assertIn("cannot change guards", self.refused("apply", "tree", "--prune", "--draft"))
 

@@ -161,6 +161,17 @@ class EmergencyTest(EmergencyCase):
             409, "emergency", both, "POST", "txn" + NIGHT,
             [config("other/a", 1), config("shop/smuggled", 1)]))
 
+    def test_a_reader_s_review_holds_for_what_it_shares(self):
+        lender, reader = Team(self.root, "lender", review=[]), Team(self.root, "reader")
+        for value in 1, 2:
+            lender.rest["owner"].post("txn", [config("lender/rate", value, "default")])
+        self.node.cli.expect(0, "project", "share", "config", "rate", "--with", "reader",
+                             "--project", "lender", token=lender.tokens["owner"])
+        reader.publish(config("reader/rate", "${lender/rate}"))
+        back = previous("lender/rate", environment="default")
+        self.refused(409, "guard_approvals", lender.rest["owner"], "POST", "rollback" + NIGHT, back)
+        reader.rest["owner"].expect(403, "POST", "rollback" + NIGHT, back)
+
     def test_a_large_rollback_is_one_emergency(self):
         keys = ["shop/many/%d" % i for i in range(300)]
         before = self.shop.publish(*(config(key, 1) for key in keys))["published_revision"]

@@ -1,5 +1,6 @@
 """Git as the review, a pipeline's draft with a schema, and a draft that is split."""
 from lib.http_client import b64
+from lib.issuer import Issuer
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team
 from projects.review_test import follow
@@ -108,6 +109,24 @@ class GitReviewTest(Case):
         self.assertEqual(cli.expect(0, "project", "set", "made", "--git-review",
                                     "prod,staging").stdout, "changed project made\n")
         cli.expect(2, "project", "create", "never", "--issuer", "github", "--subject", "main")
+
+    def test_project_create_names_the_identity(self):
+        issuer, cli = Issuer(), self.node.cli.using(user="root:pw")
+        self.addCleanup(issuer.close)
+        create = ("project", "create", "bound", "--git-review", "prod", "--owner", "shop-owner",
+                  "--issuer", "github", "--subject", "main")
+        self.assertIn("no issuer github", cli.expect(1, *create).stderr)
+        self.root.expect(404, "GET", "projects/bound")
+        self.root.put("issuers/github", dict(url=issuer.url))
+        self.assertIn("audience confman/bound", cli.expect(0, *create).stdout)
+        job = self.root.using(token=issuer.token(sub="main", aud="confman/bound"))
+        job.post("apply", files("bound", prod=1))
+        owner, keys = self.shop.rest["owner"], "projects/bound/keys"
+        owner.post(keys, dict(role="ci", issuer="github", subject="fork"))
+        fork = self.root.using(token=issuer.token(sub="fork", aud="confman/bound"))
+        self.refused(409, "git_only", fork, "POST", "apply", files("bound", prod=2))
+        owner.delete(keys + "?key=git")
+        owner.expect(409, "POST", keys, dict(role="ci", name="git", issuer="github", subject="x"))
 
     def test_the_record(self):
         for fields in (dict(git_review=["qa"]), dict(git_review="prod"), dict(git_key="k"),

@@ -105,7 +105,8 @@ int project_add_git_key(const struct options *o, json_t *project)
     else
         print_template(json_object_get(answer, "key")
                            ? "the key {name} writes for Git, and is shown only once:\n{key}\n"
-                           : "the key {name} writes for Git, and is bound to {subject}\n",
+                           : "the key {name} writes for Git: a token of {subject}, with the "
+                             "audience {audience}\n",
                        answer);
     json_decref(answer);
     buf_close(&path);
