@@ -1,5 +1,5 @@
 // A project's page: a summary of all that it owns, with links to the views that edit it.
-import { h, button, complain, count, menu, plural, since } from "./dom.js";
+import { h, button, complain, count, menu, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { emergencyBanners } from "./emergency.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
