@@ -297,6 +297,57 @@ class ConfigTest(Case):
         self.owner.expect(403, "GET", "config/brief/a?environment=dev")
 
 
+class OwnEnvironmentTest(Case):
+    def add(self, team, who, name, parent, **fields):
+        """Returns the client of a key for the new environment."""
+        team.rest[who].post(team.path + "/environments", dict(name=name, parent=parent, **fields))
+        key = team.rest[who].post(team.path + "/keys", dict(environment=name))["key"]
+        return self.root.using(token=key)
+
+    def test_a_preview_gets_its_parents(self):
+        self.put_secrets()
+        self.shop.rest["developer"].set_config(self.theirs, "EUR", "staging")
+        self.share("secret")
+        self.share("config")
+        app = self.add(self.billing, "ci", "pr-1", "staging", ttl_s=3600)
+        self.billing.rest["ci"].set_config(self.ours, "${%s} %s" % (self.theirs, self.secret_ref),
+                                           "billing.pr-1")
+        self.assertEqual(app.get("config/%s?resolve=true" % self.ours)["value"], "EUR of staging")
+        for environment in ("dev", "prod"):
+            app.expect(403, "GET", self.secret(environment))
+        for kind in ("secret", "config"):
+            self.assertIn("in environment billing.pr-1", self.refused(
+                409, "project_conflict", self.owner, "DELETE", self.share_path(kind)))
+        self.owner.expect(409, "DELETE", "config/%s?environment=staging" % self.theirs)
+
+    def test_a_name_gives_no_access(self):
+        small = Team(self.root, "small", environments=["dev"], review=[])
+        self.put_secrets()
+        self.share("secret", "small")
+        answer = small.rest["owner"].ask("POST", small.path + "/environments",
+                                         dict(name="prod", parent="dev"))
+        app = self.add(small, "owner", "qa", "dev")
+        self.owner.post("projects/shop/environments", dict(name="qa", parent="dev"))
+        self.owner.put(self.secret("qa"), dict(data=dict(key="of qa")))
+        for client in (app, small.rest["owner"]):
+            for environment in ("prod", "qa"):
+                client.expect(403, "GET", self.secret(environment))
+        app.expect(403, "GET", self.secret("dev"))
+        for name in ["qa"] + ["prod"] * (answer.status < 300):
+            self.assertIn("is not shared in environment", small.rest["owner"].expect(
+                422, "PUT", "config/small/a?environment=small." + name,
+                dict(value=self.secret_ref)).text)
+
+    def test_a_reviewed_one_keeps_its_review(self):
+        lax = Team(self.root, "lax", review=[])
+        owner, write = lax.rest["owner"], "config/lax/rate?environment=prod"
+        owner.put(write, dict(value="1"))
+        owner.post("projects/lax/shares", self.body("config", name="rate"))
+        self.add(self.billing, "owner", "canary", "prod")
+        self.billing.publish(self.change(self.ours, "${lax/rate}", "billing.canary"))
+        self.assertIn("guard_approvals", owner.expect(409, "PUT", write, dict(value="2")).text)
+
+
 class SegmentTest(Case):
     def publish_segment(self, *users):
         condition = {"in": [{"var": "targetingKey"}, users]}

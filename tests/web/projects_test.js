@@ -217,7 +217,7 @@ module.exports = {
     await close(page);
   },
 
-  async owner_shares_and_unshares() {
+  async project_owner_shares_and_unshares() {
     const root = await openShop("root"),
       user = "sharing-owner";
     await write(root, "PUT", `users/${user}`, { roles: [] });

@@ -61,8 +61,9 @@ static bool reaches(const struct kv *kv, struct span project, struct span enviro
                     struct arena *arena)
 {
     struct project p;
+    struct project_environment found;
     return project_load(kv, project, arena, &p) &&
-           project_scope_find(project_scope(kv, &p, arena), environment);
+           project_find_environment(kv, &p, environment, arena, &found);
 }
 
 const char *sharing_reference_error(const struct kv *kv, const struct change *x,
@@ -100,9 +101,7 @@ bool sharing_judge_secret_use(const struct kv *kv, const struct project *reader,
                             SPAN_ARG(environment), SPAN_ARG(folder), SPAN_ARG(owner));
         return true;
     }
-    const struct project_environment *e =
-        project_scope_find(project_scope(kv, reader, arena), environment);
-    if (e && e->listed &&
+    if (project_has_environment(kv, reader, environment) &&
         !project_has(share_environments(kv, owner, reader, SHARE_SECRET, arena), folder))
         *why = arena_format(arena,
                             "is not shared in environment %.*s: project %.*s does not have it, or "

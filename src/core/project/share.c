@@ -90,7 +90,8 @@ static void add_shares(const struct kv *kv, struct span prefix, struct arena *ar
 struct shares shares_given(const struct kv *kv, struct span owner, struct arena *arena)
 {
     struct shares all = { NULL, 0 };
-    add_shares(kv, owner_prefix(owner, arena), arena, &all);
+    if (owner.len)
+        add_shares(kv, owner_prefix(owner, arena), arena, &all);
     return all;
 }
 
@@ -118,25 +119,45 @@ struct shares shares_received(const struct kv *kv, struct span reader, struct ar
     }
 }
 
+struct project_names share_list_readers(const struct kv *kv, struct span stored_name,
+                                        struct arena *arena)
+{
+    struct shares all = shares_given(kv, project_name_of(stored_name), arena);
+    struct span *names = ARENA_ARRAY(arena, struct span, all.n + 1);
+    struct span segment = stored_name;
+    bool may_be_segment = segment_strip_suffix(&segment);
+    size_t n = 0;
+    for (size_t i = 0; i < all.n; i++) {
+        const struct share *s = &all.items[i];
+        if (s->kind == SHARE_CONFIG
+                ? span_equal(s->name, stored_name)
+                : s->kind == SHARE_SEGMENT && may_be_segment && span_equal(s->name, segment))
+            names[n++] = s->reader;
+    }
+    return (struct project_names){ names, n };
+}
+
+static bool is_reviewed(const struct kv *kv, const struct project *p, struct span environment,
+                        struct arena *arena)
+{
+    struct project_environment e;
+    return project_find_environment(kv, p, environment, arena, &e) && e.reviewed;
+}
+
 struct project_names share_environments(const struct kv *kv, struct span owner,
                                         const struct project *reader, enum share_kind kind,
                                         struct arena *arena)
 {
     struct span *names = ARENA_ARRAY(arena, struct span, reader->environments.n + 1);
-    struct project_scope theirs = { NULL, 0 }, ours = { NULL, 0 };
     struct project p;
     size_t n = 0;
     if (!project_load(kv, owner, arena, &p))
         return (struct project_names){ names, 0 };
-    if (kind == SHARE_SECRET) {
-        theirs = project_scope(kv, &p, arena);
-        ours = project_scope(kv, reader, arena);
-    }
     for (size_t i = 0; i < reader->environments.n; i++) {
         struct span name = reader->environments.items[i];
         if (project_has(p.environments, name) &&
-            (kind != SHARE_SECRET || !project_scope_find(theirs, name)->reviewed ||
-             project_scope_find(ours, name)->reviewed))
+            (kind != SHARE_SECRET || !is_reviewed(kv, &p, name, arena) ||
+             is_reviewed(kv, reader, name, arena)))
             names[n++] = name;
     }
     return (struct project_names){ names, n };

@@ -1,6 +1,7 @@
 """Sharing a config or secret with the other project."""
 from typing import Any
 
+from lib.http_client import b64
 from model.state import PROJECTS, Skip, State
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
@@ -49,16 +50,16 @@ class Share(Step):
         for env in ("dev", "prod"):
             if self.kind == "secret":
                 place, name, own = "secret", f"{self.project}/{env}/db", f"{self.reader}/{env}/db"
-                path = f"secrets/{env}/db?namespace={self.project}"
+                request = ("GET", f"secrets/{env}/db?namespace={self.project}", None)
             else:
                 place, name, own = env, self.name, self.reader + "/size"
-                path = f"config/{name}?environment={env}"
+                request = ("POST", "/v3/kv/range", dict(key=b64(f"confman/config/{env}/{name}")))
             for who in (who for who in sorted(m.users) if m.roles(who) and who in world.tokens):
                 gains = is_shared and not m.is_denied(who, name) and any(
                     m.allows(role, "read", place, own) for role in m.roles(who))
-                status = world.rest.ask("GET", path, token=world.tokens[who]).status
+                status = world.rest.ask(*request, token=world.tokens[who]).status
                 if status != 401:
-                    expect_equal(f"whether {who} reads {path}", status != 403,
+                    expect_equal(f"whether {who} reads {name} in {env}", status != 403,
                                  gains or m.may(who, "read", place, name))
 
     def accepted(self, world: World, reply: Reply) -> None:

@@ -6,6 +6,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/flagset/flagset.h"
+#include "core/project/share.h"
 #include "core/project/project.h"
 
 static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side)
@@ -585,20 +586,29 @@ static void load_environments(struct impact *m)
         environment_of(m, span_from(kv_key(found.items[i]), records.len));
 }
 
-/* Loads the own environments of the project that owns a written key. *last is the project of the
- * previous key. */
+static void load_environments_of(struct impact *m, struct span project)
+{
+    struct own_environments own = own_environments_list(m->kv, project, &m->scratch);
+    for (size_t i = 0; i < own.n; i++)
+        environment_of(m, own.items[i].name);
+    m->has_records |= own.n > 0;
+}
+
+/* Loads the own environments of the project that owns a written key, and of those with which it is
+ * shared. *last is the project of the previous key. */
 static void load_own_environments(struct impact *m, struct span key, struct span *last)
 {
     enum reference_kind kind;
     struct span environment, name;
-    if (!link_parse_store_key(key, &kind, &environment, &name) ||
-        span_equal(project_name_of(name), *last))
+    if (!link_parse_store_key(key, &kind, &environment, &name))
         return;
-    *last = project_name_of(name);
-    struct own_environments own = own_environments_list(m->kv, *last, &m->scratch);
-    for (size_t i = 0; i < own.n; i++)
-        environment_of(m, own.items[i].name);
-    m->has_records |= own.n > 0;
+    if (!span_equal(project_name_of(name), *last)) {
+        *last = project_name_of(name);
+        load_environments_of(m, *last);
+    }
+    struct project_names readers = share_list_readers(m->kv, name, &m->scratch);
+    for (size_t i = 0; i < readers.n; i++)
+        load_environments_of(m, readers.items[i]);
     arena_reset(&m->scratch);
 }
 
