@@ -71,6 +71,7 @@ struct rest_call {
         struct flag_report *flag_report;
         struct own_environment_request *own_environment;
         struct issuer *issuer;
+        struct lock_request *lock;
         struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;
@@ -80,6 +81,7 @@ struct rest_call {
         struct timeline_query *timeline;
     };
 
+    struct lock_fence *fence; /* The write needs this holder of a lock; usually NULL. */
     /* NULL unless rest_convert_to_paged_response has to change the response */
     const struct rest_page *page;
 

@@ -1,6 +1,7 @@
 /* Routing of the native REST API: finds a request's row in route.def and calls its handlers. */
 #include "api/rest/rest_int.h"
 #include "api/http/dry_run.h"
+#include "api/rest/service/lock.h"
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/change/rollout.h"
@@ -408,14 +409,16 @@ static enum err check_environment_header(const struct http_request *http, const 
         "this write with ?environment=, or in gRPC and MCP with the field environment");
 }
 
-static enum err check_headers(const struct http_request *http, const struct rest_call *c,
-                              bool reads, struct arena *arena, const char **detail)
+static enum err check_headers(const struct http_request *http, struct rest_call *c, bool reads,
+                              struct arena *arena, const char **detail)
 {
     struct span range;
     if (c->writes && http_header_find(http, "content-range", &range)) /* RFC 9110 14.5 */
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "Content-Range is not supported; send the whole value");
     enum err e = check_environment_header(http, c, reads, arena, detail);
+    if (e == ERR_OK && !reads)
+        e = lock_parse_fence_header(http, arena, c, detail);
     return e == ERR_OK ? check_header_dry_run(http, c, arena, detail) : e;
 }
 

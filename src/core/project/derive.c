@@ -1,6 +1,7 @@
 /* Derives the permissions of a project's roles. They are the ranges that grants expand to
  * (api/rest/access/grant.c), so every protocol already obeys them. */
 #include "core/project/derive.h"
+#include "core/lock/lock.h"
 #include "base/format.h"
 #include "core/project/review.h"
 #include "core/project/share.h"
@@ -72,6 +73,13 @@ static void allow_services(struct deriver *d, enum auth_right right, struct span
         allow_instances(d, right, ARENA_JOIN(d->arena, name_space, SPAN("/"), services->items[i]));
 }
 
+static void allow_locks(struct deriver *d, enum auth_right right, struct span environment)
+{
+    struct lock_name all = { .project = d->project->name, .environment = environment };
+    if (d->has_0_5)
+        derive_allow_prefix(d, right, lock_folder(all, d->arena));
+}
+
 static void derive_app(struct deriver *d, struct span environment)
 {
     struct span sources[ENVIRONMENT_LEVELS_MAX + 1];
@@ -79,6 +87,7 @@ static void derive_app(struct deriver *d, struct span environment)
     for (size_t i = 0; i < n; i++)
         allow_values(d, AUTH_READ, sources[i]);
     allow_secrets(d, AUTH_READ, environment);
+    allow_locks(d, AUTH_READ_WRITE, environment);
     allow_inherited_secrets(d, environment);
     struct project_names lookups =
         project_lookup_namespaces(d->kv, d->project, environment, d->arena);
@@ -95,6 +104,7 @@ static void derive_environment(struct deriver *d, enum project_role_kind kind,
     bool writes = approves || (kind != PROJECT_VIEWER && !e->reviewed);
     enum auth_right right = writes ? AUTH_READ_WRITE : AUTH_READ;
     allow_values(d, right, e->name);
+    allow_locks(d, right, e->name);
     if (approves)
         allow_verb(d, KEYS_APPROVE, e->name);
     else if (kind != PROJECT_VIEWER && e->reviewed)

@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/call/call_int.h"
+#include "node/call/rest/lock_fence.h"
 
 /* After this long without a leader, CALL_AVAILABLE requests stop waiting for one. */
 enum { LEADERLESS_MS = 1000 };
@@ -425,6 +426,8 @@ static enum err propose(struct call *call, const struct request *r)
     struct request reserved, shared, fenced;
     const struct request_fence *fence = NULL;
     enum err refusal = r->plain ? call_check_raw_write(call, &r, &fence) : ERR_OK;
+    if (refusal == ERR_OK)
+        refusal = call_apply_lock_fence(call, r, &fence);
     if (refusal != ERR_OK)
         return refusal;
     if (takes_over_sink(call, r)) {
@@ -529,7 +532,9 @@ static void on_reply(struct call *call, const struct reply *reply)
     if (request->stage != CALL_COMMITTING)
         return;
     request->stage = CALL_RUNNING;
-    if (reply->err != ERR_OK && !request->op) {
+    if (reply->err == ERR_PRECONDITION && call->rest && call->rest->fence) {
+        call_refuse(request, ERR_LOCK_LOST);
+    } else if (reply->err != ERR_OK && !request->op) {
         call_refuse(request, reply->err);
     } else if (is_conflict(request, reply)) {
         audit_begin_attempt(call);

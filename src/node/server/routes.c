@@ -50,6 +50,7 @@ static const struct rest_handler
     on_issuers     = { .start = issuers_handle_rest },
     on_projects    = { .start = projects_handle_rest },
     on_shares      = { .start = shares_handle_rest },
+    on_locks       = { .start = project_locks_handle_rest },
     on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },
     on_databases   = { .start = databases_handle_rest },

@@ -1,6 +1,7 @@
 /* Implements etcd's Lock and Election services on top of keys, leases and watches. */
 #include <stdio.h>
 #include "base/check.h"
+#include "core/lock/lock.h"
 #include "node/streams/streams_int.h"
 
 enum step { STEP_GRANT, STEP_PUT, STEP_VALUE, STEP_LAST, STEP_WAIT, STEP_OBSERVE };
@@ -159,28 +160,12 @@ static void set_due(struct contender *l)
 
 /* ---- internal requests, made with the caller's identity ---- */
 
-/* Sets `out` to the range of the contenders' keys, "NAME/LEASE". The key "NAME/" itself is left
- * out, because `confman lock --once-per` keeps the time of its last run there. */
-static void prefix_range(struct span name, struct arena *arena, struct kv_range *out)
-{
-    uint8_t *from = arena_alloc(arena, name.len + 2), *to = arena_alloc(arena, name.len + 1);
-    if (name.len) {
-        memcpy(from, name.data, name.len);
-        memcpy(to, name.data, name.len);
-    }
-    from[name.len] = '/';
-    from[name.len + 1] = 0;
-    to[name.len] = '/' + 1;
-    out->key = span_of(from, name.len + 2);
-    out->range_end = span_of(to, name.len + 1);
-}
-
 /* Checks that the caller may read the other contenders' keys, as etcd's client would have to. */
 static enum err authorize_prefix_read(struct call *call, struct span name, struct request *range)
 {
     struct node *n = call->node;
     *range = (struct request){ .type = REQUEST_RANGE, .plain = true };
-    prefix_range(name, &n->turn, &range->range);
+    lock_queue_range(name, &n->turn, &range->range);
     enum err e = call_authorize_kv_request(call, range);
     return e == ERR_OK ? machine_check_read_is_available(&n->machine, range) : e;
 }
@@ -371,19 +356,10 @@ void locks_handle_write_request(struct call *call, const struct request *r)
 
 /* ---- waiting ---- */
 
-/* Returns the oldest key or, if `before` is set, the newest key created before that revision.
- * Returns NULL if there is none. */
 static const struct kv_version *find_contender_key(const struct contender *l, int64_t before)
 {
     struct node *n = l->call->node;
-    struct kv_range r = { .limit = 1, .target = KV_BY_CREATE };
-    struct kv_range_result found;
-    prefix_range(buf_all(&l->name), &n->apply, &r);
-    r.order = before ? KV_ORDER_DESCEND : KV_ORDER_ASCEND;
-    r.max_create = before ? before - 1 : 0;
-    enum err e = kv_range(n->machine.kv, &r, &n->apply, &found);
-    CHECK(e == ERR_OK);
-    return found.n ? found.items[0] : NULL;
+    return lock_find_key(n->machine.kv, buf_all(&l->name), before, &n->apply);
 }
 
 static struct watcher *watch_keys(struct contender *l, struct span key, struct span range_end,
@@ -575,7 +551,7 @@ static void observe(struct contender *l)
     struct call *call = l->call;
     struct node *n = call->node;
     struct request r = { .type = REQUEST_RANGE, .plain = true };
-    prefix_range(buf_all(&l->name), &n->turn, &r.range);
+    lock_queue_range(buf_all(&l->name), &n->turn, &r.range);
     enum err e = denial_of(l);
     /* Like a watch, an observer outlives the expiry of its token, so authorize its user. */
     if (e == ERR_OK)
@@ -667,7 +643,7 @@ void locks_reauthorize(struct node *n)
         struct request all = { .type = REQUEST_RANGE, .plain = true };
         if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
             continue;
-        prefix_range(buf_all(&l->name), &n->apply, &all.range);
+        lock_queue_range(buf_all(&l->name), &n->apply, &all.range);
         struct span user = stream_get_user(l->call, &l->user);
         bool revoked = l->user.len && !user.len;
         l->denied = revoked ? login_get_error_for_invalid_credential(l->call)

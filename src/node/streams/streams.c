@@ -60,6 +60,7 @@ static bool open(struct node *n)
     s->gathering_id = loop_random() >> 1;
     s->progress = (struct loop_timer){ .callback = on_progress, .context = n };
     locks_open(n);
+    s->project_locks = watch_open(&n->alloc);
     watch_stream_init(n);
     subscription_open(n);
     return true;
@@ -77,6 +78,7 @@ static void close(struct node *n)
     struct streams *s = n->state.streams;
     subscription_close(n);
     locks_close(n);
+    watch_close(s->project_locks);
     watch_close(s->hub);
     loop_timer_clear(n->loop, &s->progress);
     VEC_CLOSE(&s->gatherings, &n->alloc);
@@ -109,6 +111,7 @@ static void changed(struct node *n, const struct machine_done *d)
     follow_region_table(n);
     if (d->n_changes) {
         locks_on_keys_changed(n, d);
+        project_locks_on_keys_changed(n, d);
         watch_stream_deliver_changes(n, d);
     }
     if (d->n_own) {

@@ -39,6 +39,10 @@ void locks_handle_write_request(struct call *call, const struct request *r);
 /* Handles REQUEST_LEADER and REQUEST_OBSERVE, once the state is recent enough to read. */
 void locks_handle_leader_query(struct call *call, const struct request *r);
 
+/* ---- project_locks.c: /v1/locks ---- */
+
+void project_locks_handle_rest(struct call *call);
+
 /* ---- subscription.c: /v1/subscribe ---- */
 
 /* Limits new streams of any kind to --subscribe-rate per second. Returns ERR_SUBSCRIBE_RATE with

@@ -43,6 +43,7 @@ struct streams {
     struct watch_stream *schedule_cursor;
 
     struct locks locks;
+    struct watch_hub *project_locks; /* the keys for which calls of /v1/locks wait */
     struct subscriptions *subscriptions;
 
     /* The /v1/deliveries requests that wait for other members (deliveries.c). */
@@ -100,6 +101,10 @@ void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
 const char *key_explain_if_absent(struct node *n, struct span key);
 /* Ends the watches on keys that are replicated among other regions but not to this one. */
 void watch_stream_end_absent(struct node *n);
+
+/* ---- project_locks.c ---- */
+
+void project_locks_on_keys_changed(struct node *n, const struct machine_done *d);
 
 /* ---- subscription.c ---- */
 

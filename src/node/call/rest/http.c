@@ -8,6 +8,7 @@
 #include "api/rest/push/watch.h"
 #include "api/rest/flag/values.h"
 #include "node/call/call_int.h"
+#include "node/call/rest/lock_fence.h"
 #include "node/call/rest/page.h"
 #include "api/rest/short_names.h"
 #include "node/call/rest/project_key.h"
@@ -495,6 +496,8 @@ static enum err parse_rest(struct call *call, const char **detail)
         rest_key_complete_call(&key, call->rest, &call->arena);
     if (e == ERR_OK)
         short_names_inherit_secret(call->node->machine.kv, call->rest, &call->arena);
+    if (e == ERR_OK && (e = call_check_fence_region(call)) != ERR_OK)
+        *detail = NULL;
     return e;
 }
 

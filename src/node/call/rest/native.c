@@ -18,11 +18,12 @@ static bool is_write_with_conditional_header(const struct call *call,
  * - X-Confman-Client, which determines the client's wave in a rollout.
  * - X-Confman-Environment, so that a write which relies on it is refused, as in REST.
  * - X-Confman-Reason, for the audit log.
+ * - X-Confman-Fence, which makes a write depend on a lock.
  * - Whether a header asks for a dry run or a conditional write. Such a call will be refused. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     static const char *const names[] = { "x-confman-client", "x-confman-environment",
-                                         "x-confman-reason" };
+                                         "x-confman-reason", "x-confman-fence" };
     enum { NAMES = sizeof(names) / sizeof(*names) };
     if (http_wants_dry_run(head, &call->arena))
         call->http.query = SPAN("dry_run=true");

@@ -1,0 +1,45 @@
+/* Fences a write with a lock's token; see lock_fence.h. */
+#include "node/call/rest/lock_fence.h"
+#include "api/rest/service/lock.h"
+#include "core/keys/keys.h"
+#include "core/region/table/table.h"
+#include "node/call/call_int.h"
+
+enum err call_check_fence_region(const struct call *call)
+{
+    const struct regions *regions = call->node->machine.regions;
+    if (!call->rest->fence || !regions)
+        return ERR_OK;
+    return region_get_key_placement(regions, keys_prefix(KEYS_CONFIG)).may == REGION_WRITABLE
+               ? ERR_OK
+               : ERR_FENCE_UNSUPPORTED;
+}
+
+enum err call_apply_lock_fence(struct call *call, const struct request *r,
+                               const struct request_fence **fence)
+{
+    const struct lock_fence *claimed = call->rest ? call->rest->fence : NULL;
+    if (!claimed)
+        return ERR_OK;
+    /* The log has no command for a large change with a condition. */
+    bool fits = r->type == REQUEST_TXN && !r->basis && !r->goal && !*fence;
+    struct span queue = lock_queue(claimed->lock, &call->arena);
+    enum err e = fits ? call_check_fence_region(call) : ERR_FENCE_UNSUPPORTED;
+    if (e == ERR_OK)
+        e = call_authorize(call, call_acl_resource_for_key(CALL_READ, queue));
+    if (e != ERR_OK)
+        return e;
+    const struct kv_version *holder =
+        lock_find_key(call->node->machine.kv, queue, 0, &call->node->turn);
+    if (!holder || kv_create_revision(holder) != claimed->token)
+        return ERR_LOCK_LOST;
+    struct kv_compare *still_holds = ARENA_NEW(&call->arena, struct kv_compare);
+    struct request_fence *condition = ARENA_NEW(&call->arena, struct request_fence);
+    *still_holds = (struct kv_compare){ .key = arena_copy(&call->arena, kv_key(holder)),
+                                        .target = KV_IF_CREATE,
+                                        .result = KV_IF_EQUAL,
+                                        .number = claimed->token };
+    condition->condition = (struct kv_txn){ .compares = still_holds, .n_compares = 1 };
+    *fence = condition;
+    return ERR_OK;
+}
