@@ -54,7 +54,7 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
     buf_text(&target, path);
     path_query(&target, "consistency", c->options->consistency);
     path_number(&target, "confirm_deletions", c->options->confirm_deletions);
-    struct http_header headers[9] = {
+    struct http_header headers[10] = {
         { SPAN(":method"), span_text(method) },
         { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
         { SPAN(":authority"), span_text(c->authority) },
@@ -70,6 +70,10 @@ static int begin_http(struct client *c, const char *method, const char *path, bo
                               span_text(c->options->own_environment));
     if (c->options->precondition && strcmp(method, "GET") != 0)
         n = client_add_header(headers, n, c->options->precondition, SPAN("*"));
+    /* An empty header would be left out, and the write would go through without a fence. */
+    const char *fence = option_text_if_declared(c->options, "fence");
+    if (fence && strcmp(method, "GET") != 0)
+        n = client_add_header(headers, n, "x-confman-fence", span_text(*fence ? fence : "none"));
     client_clear_response(c);
     c->stream = h2_request(c->h2, headers, n, over);
     buf_close(&target);

@@ -343,6 +343,7 @@ static void select_project(struct options *o)
 {
     if (!o->verb || o->verb->names.kind == NAMES_NONE)
         return;
+    o->project_typed = o->project != NULL;
     default_to(&o->project, variable("CONFMAN_PROJECT"));
     default_to(&o->project, o->context ? o->context->project : NULL);
 }

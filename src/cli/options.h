@@ -42,6 +42,7 @@ struct options {
      * if the verb declares no cli_verb.names. */
     const char *project;
     const char *own_environment;   /* of the project, in which the server looks services up */
+    bool project_typed;            /* by --project */
     struct json_t *project_record; /* as GET /v1/projects lists it; not set for NAMES_PROJECT */
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */

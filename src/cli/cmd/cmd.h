@@ -53,7 +53,7 @@ extern const struct cli_command project_command, config_command, environment_com
 extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,
     opt_prefix, opt_from_key, opt_range_end, opt_limit, opt_revision, opt_keys_only, opt_count_only,
     opt_sort_by, opt_order, opt_del_force, opt_environment, opt_own, opt_change_log, opt_now,
-    opt_force, opt_dry_run, opt_confirm, opt_namespace, opt_ns, opt_tags, opt_zone,
+    opt_fence, opt_force, opt_dry_run, opt_confirm, opt_namespace, opt_ns, opt_tags, opt_zone,
     opt_until_caught_up, opt_overwrite, opt_source_prefix, opt_source_password_file,
     opt_source_cacert, opt_source_token, opt_source_user, opt_source_cert, opt_source_key,
     opt_source_insecure_skip_tls_verify, opt_by, opt_since, opt_until;

@@ -40,6 +40,10 @@ const struct cli_option opt_own = { "own", OPTION_FLAG,
                                     .text = "exclude values inherited from parent environments" };
 const struct cli_option opt_change_log = { "change-log", OPTION_TEXT, "TEXT",
                                            .text = "the reason, which is stored with the change" };
+const struct cli_option opt_fence = {
+    "fence", OPTION_TEXT, "FENCE",
+    .text = "write only while this holder has the lock; confman lock sets CONFMAN_LOCK_FENCE"
+};
 const struct cli_option opt_now = { "now", OPTION_FLAG,
                                     .text = "apply the change to all clients at once, even if a "
                                             "rollout is running or a guard requires one" };

@@ -8,10 +8,9 @@
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "core/lock/lock.h"
 #include "io/loop/loop.h"
 #include "io/process/process.h"
-
-enum { TTL_S = 60, PERIOD_MAX_S = 366 * 86400 };
 
 /* ---- requests ---- */
 
@@ -73,6 +72,13 @@ static int give_up(struct turn *t, int status)
     return status == EXIT_DONE ? revoked : status;
 }
 
+int turn_report_timeout(const struct turn *t)
+{
+    return cli_error(EXIT_REFUSED,
+                     "%s was not free within --timeout; leave that option out to wait longer",
+                     t->o->args[0]);
+}
+
 /* Only a --timeout on the command line limits the wait. That of a context or of CONFMAN_TIMEOUT is
  * meant for all commands. */
 static int await_turn(const struct turn *t, struct client *c, struct span *answer)
@@ -81,11 +87,7 @@ static int await_turn(const struct turn *t, struct client *c, struct span *answe
         return client_next(c, true, answer);
     client_expect(c, ERR_TIMEOUT);
     int status = client_next(c, false, answer);
-    return client_expect(c, ERR_OK)
-               ? cli_error(EXIT_REFUSED,
-                           "%s was not free within --timeout; leave that option out to wait longer",
-                           t->o->args[0])
-               : status;
+    return client_expect(c, ERR_OK) ? turn_report_timeout(t) : status;
 }
 
 /* Grants a lease, starts renewing it, and waits for the response, which is put in the arena. */
@@ -96,7 +98,7 @@ static int wait_at_one_member(struct turn *t, const char *path, struct buf *requ
     struct client *c = client_open(t->o);
     if (!c)
         return EXIT_UNREACHABLE;
-    t->ttl_s = option_number_or(t->o, "ttl", TTL_S);
+    t->ttl_s = option_number_or(t->o, "ttl", TURN_TTL_S);
     t->asked_ms = loop_lasting_ms();
     int status = lock_grant_lease(c, &t->ttl_s, &t->lease, t->arena);
     if (status == EXIT_DONE)
@@ -141,8 +143,6 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
 {
     int64_t until_ms = 0;
     int status;
-    if (!option_number_or(t->o, "ttl", TTL_S))
-        return cli_error(EXIT_USAGE, "--ttl must be at least 1 second");
     while ((status = wait_at_one_member(t, path, request, answer, fill)) == EXIT_UNREACHABLE) {
         if (t->lease && (!until_ms || !t->o->timeout_typed))
             until_ms =
@@ -161,8 +161,7 @@ static int take_turn(struct turn *t, const char *path, struct buf *request, stru
     return status == EXIT_DONE ? confirm_lease(t) : status;
 }
 
-/* value NULL: there is none. */
-static void print_turn(const struct options *o, struct span key, const struct span *value)
+void turn_print(const struct options *o, struct span key, const struct span *value)
 {
     struct buf b;
     struct jsonw w;
@@ -191,12 +190,8 @@ static void fill_lock(const struct turn *t, struct buf *request)
 
 enum { PERIOD_LEVEL = 33 }; /* the first cluster version that supports --once-per */
 
-static int check_period(const struct options *o)
+static int check_period_level(const struct options *o)
 {
-    if (!o->command)
-        return cli_error(EXIT_USAGE, "lock: --once-per needs a command after --");
-    if (option_number(o, "once-per") < 1 || option_number(o, "once-per") > PERIOD_MAX_S)
-        return cli_error(EXIT_USAGE, "lock: --once-per must be between 1 second and 366 days");
     /* Other servers take the key of the period for a holder of the lock, and would wait for it. */
     struct buf path;
     json_t *cluster;
@@ -210,7 +205,28 @@ static int check_period(const struct options *o)
     return status;
 }
 
-static int run_lock(const struct options *o, struct arena *arena)
+/* Reads the create revision of the holder's key, for the command. */
+static int read_token(struct turn *t)
+{
+    struct pb_range_response found;
+    int status = EXIT_UNREACHABLE;
+    for (int64_t until_ms = loop_lasting_ms() + t->ttl_s * 500;
+         status == EXIT_UNREACHABLE && loop_lasting_ms() < until_ms;) {
+        struct client *c = client_open(t->o);
+        if (c) {
+            status = lock_read_key(c, t->key, t->arena, &found);
+            client_close(c);
+        }
+        if (status == EXIT_UNREACHABLE)
+            nanosleep(&(struct timespec){ 0, 200000000 }, NULL);
+    }
+    if (status != EXIT_DONE)
+        return status;
+    t->token = found.n_kvs ? found.kvs[0].create_revision : 0;
+    return t->token ? EXIT_DONE : turn_report_loss(t);
+}
+
+static int hold_plain_lock(const struct options *o, struct arena *arena)
 {
     struct turn t = { .o = o, .arena = arena };
     struct pb_lock_response r;
@@ -219,7 +235,7 @@ static int run_lock(const struct options *o, struct arena *arena)
     int64_t claim = 0;
     int status;
     if (option_given(o, "once-per") &&
-        ((status = check_period(o)) != EXIT_DONE ||
+        ((status = check_period_level(o)) != EXIT_DONE ||
          (status = lock_claim_period(o, arena, &claim)) != EXIT_DONE || !claim))
         return status;
     buf_open(&request, &cli_heap);
@@ -228,14 +244,46 @@ static int run_lock(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && pb_lock_response_decode(answer, arena, &r) != ERR_OK)
         status = cli_report_malformed_response();
     if (status == EXIT_DONE) {
-        if (!o->command)
-            print_turn(o, r.key, NULL);
         t.key = r.key;
-        status = turn_hold(&t);
-    } else if (claim) {
-        (void)lock_revoke_lease(o, claim, arena);
+        if (o->command)
+            status = read_token(&t);
+        else
+            turn_print(o, r.key, NULL);
     }
+    if (status == EXIT_DONE)
+        status = turn_hold(&t);
+    else if (claim)
+        (void)lock_revoke_lease(o, claim, arena);
     return give_up(&t, status);
+}
+
+static int choose_lock(const struct options *o, struct arena *arena, bool *of_project)
+{
+    if (!option_number_or(o, "ttl", TURN_TTL_S))
+        return cli_error(EXIT_USAGE, "--ttl must be at least 1 second");
+    return lock_is_of_project(o, arena, of_project);
+}
+
+static int run_lock(const struct options *o, struct arena *arena)
+{
+    bool lists = option_flag(o, "list"), of_project = false;
+    bool forces = option_flag(o, "release") || option_flag(o, "forget-run");
+    int64_t period_s = option_number_or(o, "once-per", 1);
+    if ((lists || forces) && o->command)
+        return cli_error(EXIT_USAGE, "lock: --list, --release and --forget-run take no command");
+    if (lists == (o->n_args > 0))
+        return lists ? cli_error(EXIT_USAGE, "lock: --list takes no name")
+                     : cli_report_usage_error(o);
+    if (lists || forces)
+        return lists ? project_lock_list(o) : project_lock_force(o);
+    if (option_given(o, "once-per") && !o->command)
+        return cli_error(EXIT_USAGE, "lock: --once-per needs a command after --");
+    if (period_s < 1 || period_s > LOCK_PERIOD_MAX_S)
+        return cli_error(EXIT_USAGE, "lock: --once-per must be between 1 second and 366 days");
+    int status = choose_lock(o, arena, &of_project);
+    if (status != EXIT_DONE)
+        return status;
+    return of_project ? project_lock_hold(o, NULL, arena) : hold_plain_lock(o, arena);
 }
 
 /* ---- elections ---- */
@@ -262,7 +310,7 @@ static int stand(const struct options *o, struct arena *arena)
         status = cli_report_malformed_response();
     if (status == EXIT_DONE) {
         struct span value = span_text(o->args[1]);
-        print_turn(o, r.leader->key, &value);
+        turn_print(o, r.leader->key, &value);
         t.key = r.leader->key;
         status = turn_hold(&t);
     }
@@ -294,7 +342,7 @@ static int print_leaders(const struct options *o, struct client *c, struct last_
             status = cli_report_malformed_response();
         } else if (r.kv->mod_revision != last->revision ||
                    !span_equal(r.kv->key, buf_all(&last->key))) {
-            print_turn(o, r.kv->key, &r.kv->value);
+            turn_print(o, r.kv->key, &r.kv->value);
             last->revision = r.kv->mod_revision;
             buf_reset(&last->key);
             buf_span(&last->key, r.kv->key);
@@ -328,11 +376,17 @@ static int observe(const struct options *o, struct last_leader *last)
 
 static int run_elect(const struct options *o, struct arena *arena)
 {
+    bool of_project = false;
+    int status = choose_lock(o, arena, &of_project);
+    if (status != EXIT_DONE)
+        return status;
+    if (of_project)
+        return o->n_args == 2 ? project_lock_hold(o, o->args[1], arena) : project_lock_observe(o);
     if (o->n_args == 2)
         return stand(o, arena);
     struct last_leader last = { 0 };
     buf_open(&last.key, &cli_heap);
-    int status = observe(o, &last);
+    status = observe(o, &last);
     buf_close(&last.key);
     return status;
 }
@@ -351,8 +405,23 @@ static const struct cli_option opt_once_per = {
         "the interval of the job's schedule"
 };
 
+static const struct cli_option
+    opt_lock_environment = { "environment", OPTION_TEXT, "NAME",
+                             .text = "the project's environment (default: CONFMAN_ENVIRONMENT, or "
+                                     "else that of the application's key)" },
+    opt_lock_list = { "list", OPTION_FLAG, .text = "list the project's locks and their holders",
+                      .excludes = "release forget-run ttl once-per" },
+    opt_lock_release = { "release", OPTION_FLAG,
+                         .text = "take a project's lock from its holder, who is told to stop",
+                         .excludes = "forget-run ttl once-per" },
+    opt_forget_run = { "forget-run", OPTION_FLAG,
+                       .text = "allow another run of --once-per in this period",
+                       .excludes = "ttl once-per" };
+
 static const struct cli_verb lock_verbs[] = {
-    { "NAME [-- COMMAND...]", VERB_WRITES, run_lock, .options = { &opt_ttl, &opt_once_per } },
+    { "[NAME] [-- COMMAND...]", VERB_WRITES, run_lock, .names = { NAMES_FULL },
+      .options = { &opt_lock_environment, &opt_ttl, &opt_once_per, &opt_lock_list,
+                   &opt_lock_release, &opt_forget_run } },
     { 0 },
 };
 
@@ -363,7 +432,8 @@ const struct cli_command lock_command = {
     .text =
         "wait for the lock, and hold it while COMMAND runs. Exits with COMMAND's status. Without "
         "COMMAND, print the lock's key and hold it until interrupted. --timeout limits the "
-        "wait. If the lock is lost, COMMAND gets SIGTERM, and SIGKILL after at most 5 seconds",
+        "wait. COMMAND gets the fencing token in CONFMAN_LOCK_TOKEN, and the value for --fence in "
+        "CONFMAN_LOCK_FENCE. If the lock is lost, COMMAND gets SIGTERM, and SIGKILL after at most 5 seconds",
     .example = "confman lock nightly --once-per 1d -- ./backup.sh",
     .verbs = lock_verbs,
 };
@@ -371,7 +441,8 @@ const struct cli_command lock_command = {
 /* ---- confman elect ---- */
 
 static const struct cli_verb elect_verbs[] = {
-    { "NAME [VALUE]", VERB_WRITES, run_elect, .options = { &opt_ttl } },
+    { "NAME [VALUE]", VERB_WRITES, run_elect, .names = { NAMES_FULL },
+      .options = { &opt_lock_environment, &opt_ttl } },
     { 0 },
 };
 

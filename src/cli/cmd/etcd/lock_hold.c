@@ -7,7 +7,9 @@
  * before the lease can expire. After a revocation or a deletion, the next holder starts at once, so
  * the two can overlap for the grace period. */
 #include <signal.h>
+#include <stdlib.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "cli/client.h"
 #include "cli/cmd/etcd/lease_renewal.h"
 #include "cli/cmd/etcd/lock.h"
@@ -31,6 +33,10 @@ static int64_t grace_ms(const struct turn *t)
 int turn_report_loss(struct turn *t)
 {
     t->lease = 0;
+    if (t->id)
+        return cli_error(EXIT_REFUSED,
+                         "%s is lost: somebody has released it, or it could not be renewed in time",
+                         t->o->args[0]);
     return cli_error(EXIT_REFUSED,
                      "%s is lost: its lease was revoked or could not be renewed, or its key was "
                      "deleted",
@@ -40,11 +46,15 @@ int turn_report_loss(struct turn *t)
 /* ---- the keeper ---- */
 
 /* The timer ends the keeper even if it is blocked. A quarter of the grace is left for SIGKILL. */
+void turn_end_before(const struct turn *t, int64_t expires_ms)
+{
+    process_end_at(expires_ms - (t->o->command ? grace_ms(t) * 5 / 4 : 0));
+}
+
 static bool exit_before_expiry(const struct lease_renewal *renewal, int64_t ttl_s)
 {
-    const struct turn *t = renewal->context;
     (void)ttl_s;
-    process_end_at(renewal->expires_ms - (t->o->command ? grace_ms(t) * 5 / 4 : 0));
+    turn_end_before(renewal->context, renewal->expires_ms);
     return true;
 }
 
@@ -182,9 +192,19 @@ static void supervise(struct holding *h)
         end_all(h);
 }
 
+static void export_token(const struct turn *t)
+{
+    setenv("CONFMAN_LOCK_TOKEN", arena_format(t->arena, "%lld", (long long)t->token), 1);
+    if (t->id)
+        setenv("CONFMAN_LOCK_FENCE", arena_text(t->arena, t->key), 1);
+    else
+        unsetenv("CONFMAN_LOCK_FENCE");
+}
+
 static int run_command(struct holding *h)
 {
     char **command = h->turn->o->command;
+    export_token(h->turn);
     process_adopt_orphans();
     process_group_open(&h->group);
     bool started = process_run(command, &h->command) == ERR_OK;
@@ -193,7 +213,7 @@ static int run_command(struct holding *h)
     process_group_close(&h->group);
     if (!started)
         return cli_error(EXIT_REFUSED, "%s: no process can be started", command[0]);
-    return h->turn->lease ? h->status : EXIT_REFUSED;
+    return h->lost ? EXIT_REFUSED : h->status;
 }
 
 static int await_interrupt(struct holding *h)
@@ -210,7 +230,8 @@ int turn_hold(struct turn *t)
     reap(&h); /* The keeper may have given up during the wait. */
     if (h.lost)
         return turn_report_loss(t);
-    if (process_fork(watch, t, &h.watcher) != ERR_OK)
+    /* The keeper of a project's lock hears of a release by itself. */
+    if (!t->id && process_fork(watch, t, &h.watcher) != ERR_OK)
         return cli_error(EXIT_REFUSED, "no process can be started");
     int status = t->o->command ? run_command(&h) : await_interrupt(&h);
     if (h.watcher)

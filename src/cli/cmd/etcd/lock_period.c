@@ -3,19 +3,15 @@
  * The key "NAME/" holds the time at which the last run was due. The lock's own permission covers
  * that key, and the server's queue leaves it out.
  *
- * The rule is the generic cell rate algorithm. A run may be up to a quarter of the period early,
- * which absorbs a scheduler's jitter and a change to summer time. It then counts as having been on
- * time, so early runs do not add up.
- *
  * The time is this host's, because its scheduler goes by the same clock: all hosts start the job at
- * "03:00", however much their clocks differ. A lease would be a poor clock, since an election can
- * prolong it by hours. It only removes the key, even one that a clock far ahead has written. */
+ * "03:00", however much their clocks differ. core/lock has the rule. */
 #include "base/format.h"
 #include "base/time.h"
 #include "cli/client.h"
 #include "cli/cmd/etcd/lock.h"
 #include "cli/message.h"
 #include "cli/output.h"
+#include "core/lock/lock.h"
 #include "io/loop/loop.h"
 
 enum { ATTEMPTS_MAX = 3 };
@@ -32,12 +28,12 @@ struct claim {
 /* Writes the key, unless somebody else has written it since `revision`. */
 static int write_claim(struct client *client, struct claim *c, int64_t revision)
 {
-    int64_t next_ms = c->last_ms + c->period_ms, ttl_s = c->period_ms * 5 / 4 / 1000 + 1;
+    int64_t ttl_s = lock_period_ttl_s(c->period_ms);
     int status = c->lease ? EXIT_DONE : lock_grant_lease(client, &ttl_s, &c->lease, c->arena);
     if (status != EXIT_DONE)
         return status;
     char due[RFC3339_BYTES];
-    rfc3339_format(next_ms > c->now_ms ? next_ms : c->now_ms, due);
+    rfc3339_format(lock_period_due_ms(c->last_ms, c->period_ms, c->now_ms), due);
     struct pb_put_request put = { .key = c->key,
                                   .value = span_of(due, sizeof(due)),
                                   .lease = c->lease };
@@ -81,7 +77,7 @@ static int try_claim(struct client *client, struct claim *c)
                          SPAN_ARG(c->key));
     /* The response to an earlier attempt may have been lost. */
     c->won = c->lease && found.kvs[0].lease == c->lease;
-    c->decided = c->won || c->now_ms < c->last_ms + c->period_ms * 3 / 4;
+    c->decided = c->won || !lock_period_due_ms(c->last_ms, c->period_ms, c->now_ms);
     return c->decided ? EXIT_DONE : write_claim(client, c, found.kvs[0].mod_revision);
 }
 
