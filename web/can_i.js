@@ -28,6 +28,7 @@ const KINDS = {
     verbs: ["read", "write"],
     scope: ["services", "Namespace", "default"],
   },
+  lock: { label: "Lock", verbs: ["read", "write"], scope: CONFIG.scope },
   consul: { label: "Consul key", verbs: KEY_VERBS },
   key: { label: "Raw key", verbs: KEY_VERBS },
   vault: { label: "Vault path", verbs: ["read", "list", "write", "patch", "delete"] },

@@ -50,6 +50,7 @@ TABLE = dict(
     secret=dict(read=(WRITERS + " app", REVIEWERS + " app"), write=(WRITERS, REVIEWERS),
                 find_mount=(" ".join((WRITERS, *APPS)),) * 2),
     service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
+    lock=dict(read=(READERS + " ci app",) * 2, write=(WRITERS + " ci app", REVIEWERS + " app")),
     review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas
     schema=dict(write=("owner",) * 2),
     project=dict(read=(" ".join((READERS, "ci", *APPS)),) * 2, manage=("owner",) * 2,
@@ -87,6 +88,7 @@ KINDS = dict(
     service=Selection(
         rest="(DE)?REGISTER HEARTBEAT MAINTENANCE SERVICE.* SD_PROMETHEUS", mcp=".*_services?",
         consul="(AGENT_)?(SERVICE|CHECK|HEALTH).* CATALOG_.*", eureka=".*"),
+    lock=Selection(rest="LOCK.*"),
     key=Selection(rest="KEYS?"),
     consul=Selection(consul="KV TXN"),
     event=Selection(consul="EVENT_.*"))
@@ -154,6 +156,15 @@ def on_the_project(one: Row) -> Action:
     return Action(one._replace(path=aimed(one.path), first=first), "project", verb)
 
 
+def on_a_lock(one: Row) -> Action:
+    def aimed(path: str) -> str:
+        return path.replace("project=store", "project=team")
+    first = tuple((method, aimed(path), body) for method, path, body in one.first
+                  if method != "PUT")
+    return Action(one._replace(path=aimed(one.path), first=first), "lock",
+                  "read" if one.method in ("GET", "HEAD") else "write")
+
+
 SEGMENT_SET = ("POST", "/v1/txn?" + E,
                dict(changes=[dict(op="update", kind="segment", key="{t}", users=["v{n}"])]))
 PUBLIC_KEY = ("POST", "/v1/projects/{t}/keys", dict(role="public", environment=OPEN, name="web{n}"))
@@ -165,6 +176,7 @@ PREVIEW = ("POST", OWN, dict(name="pr{n}", parent="base", ttl_s=3600))
 ACTIONS = [
     *map(action_of, routes.ROWS),
     *(on_the_project(one) for one in routes.REST if one.path.startswith("/v1/projects/")),
+    *(on_a_lock(one) for one in routes.REST if one.path.startswith("/v1/locks/")),
     variant("review", "read", "GUARD", "GET", "/v1/guards/project:{project}", None),
     variant("config", "audit", "WHO_CAN", "GET", "/v1/who-can?verb=read&resource={t}&" + E, None),
     variant("project", "audit", "AUDIT", "GET", "/v1/audit?project={t}", None),

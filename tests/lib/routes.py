@@ -69,6 +69,8 @@ SHAREABLE = (PROJECT, ("PUT", "/v1/projects/mall{n}", dict(PROJECT[2], review=["
 OWN = PROJECT[1] + "/environments"
 ISSUER = ("PUT", "/v1/issuers/k8s", dict(url="k8s", keys=json.dumps(dict(keys=[dict(
     kty="OKP", crv="Ed25519", x="11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo")]))))
+LOCK, TURN = "/v1/locks/l{n}%s?project=store&" + E, dict(id="0123456789abcdef")
+ACQUIRE = ("POST", LOCK % ":acquire", dict(TURN, ttl_ms=86400000, value="v{n}"))
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -283,6 +285,12 @@ REST = [
              PROJECT),
     *of_rest("PROJECT_ENVIRONMENTS", "DELETE", OWN + "?name=old{n}", None, ROOT_ONLY, PROJECT,
              ("POST", OWN, dict(name="old{n}", parent="prod"))),
+    *of_rest("LOCKS", "GET HEAD", "/v1/locks", None, KNOWN),
+    *of_rest("LOCK", "GET HEAD", LOCK % "", None, ROOT_ONLY, PROJECT),
+    *of_rest("LOCK", "DELETE", LOCK % "", None, ROOT_ONLY, PROJECT, ACQUIRE),
+    *of_rest("LOCK_ACQUIRE", *ACQUIRE, ROOT_ONLY, PROJECT),
+    *of_rest("LOCK_RENEW", "POST", LOCK % ":renew", TURN, ROOT_ONLY, PROJECT, ACQUIRE),
+    *of_rest("LOCK_RELEASE", "POST", LOCK % ":release", TURN, ROOT_ONLY, PROJECT, ACQUIRE),
     *of_rest("USERS", "GET HEAD", "/v1/users", None, ROOT_ONLY),
     *of_rest("USER", "GET HEAD", "/v1/users/some", None, ROOT_ONLY),
     *of_rest("USER", "PUT", "/v1/users/new{n}", dict(roles=["read"]), ROOT_ONLY),
@@ -784,7 +792,8 @@ class Selection:
 
 # The row of ROLLOUTS is a dry run. Renewals of leases and sessions do not enter the log.
 READS_BY_POST = Selection(
-    rest="(SCHEMA|DIRECTORY):POST FLAG_(EVALUATE|EXPLAIN|USAGE) OFREP_.* SAY ROLLOUTS:POST",
+    rest="(SCHEMA|DIRECTORY):POST FLAG_(EVALUATE|EXPLAIN|USAGE) OFREP_.* SAY ROLLOUTS:POST "
+         "LOCK_RENEW",
     etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
          "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
     vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "
@@ -816,7 +825,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 # Rate limits leave out what keeps clients and the cluster alive, and what an operator needs to end
 # an overload: renewals, status, health, logins, members, regions, users and quotas.
 NOT_RATE_LIMITED = Selection(
-    rest="SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
+    rest="SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* LOCK_(RENEW|RELEASE) "
          "JOIN_TOKENS? DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
          "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST OPENAPI",
     etcd=".*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock /election/resign "
@@ -830,8 +839,8 @@ NOT_RATE_LIMITED = Selection(
 # only by user.
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
-    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS ISSUERS "
-         "FLAG_USAGE ROTATIONS",
+    rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS "
+         "ISSUERS LOCKS",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS "
@@ -848,7 +857,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
-         "ROTATION|SNAPSHOT|STATE).*:GET "
+         "LOCK|ROTATION|SNAPSHOT|STATE).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",

@@ -397,6 +397,7 @@ environment child
 environments child,qa
 errors-max 7
 field a
+fence none
 format json
 from 2
 git-key cd

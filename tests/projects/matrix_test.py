@@ -41,7 +41,7 @@ IGNORES_THE_KEY = Selection(rest="SINK_FEED")
 CAN_I_VERBS = {
     **{(kind, verb): verb for kind in ("config", "flag")
        for verb in ("read", "propose", "approve", "publish", "write")},
-    **{(kind, verb): verb for kind in ("raw", "key", "consul", "secret", "service")
+    **{(kind, verb): verb for kind in ("raw", "key", "consul", "secret", "service", "lock")
        for verb in ("read", "write")},
     ("secret", "read"): "reveal", ("schema", "write"): "admin",
     ("project", "read"): "read", ("project", "manage"): "manage"}
@@ -57,6 +57,8 @@ def question(action: Action, place: Place) -> Optional[str]:
         query.update(kind="key", resource=f"confman/config/{place.environment}/{query['resource']}")
     elif kind in ("config", "flag", "schema"):
         query.update(kind="flag" if kind == "flag" else "config", environment=place.environment)
+    elif kind == "lock":
+        query.update(environment=place.environment)
     elif kind == "secret":
         query.update(namespace=place.project)
     elif kind == "service":

@@ -364,7 +364,7 @@ static enum name_kind kind_of_resource(const struct options *o)
         if (strcmp(kind, words[k]) == 0)
             return k;
     if (kind)
-        return NAMES_FULL;
+        return strcmp(kind, "lock") == 0 ? NAMES_CONFIG : NAMES_FULL;
     if (option_given(o, "namespace") || strcmp(o->args[o->verb->names.arg - 1], "reveal") == 0)
         return NAMES_SECRET;
     return option_given(o, "services") ? NAMES_SERVICE : NAMES_CONFIG;

@@ -6,6 +6,8 @@
  * request is checked, such as values, quotas, running rollouts or ownership. */
 #include "api/rest/secret/secret.h"
 #include "core/coordinate/coordinate.h"
+#include "base/text.h"
+#include "core/lock/lock.h"
 #include "node/config/config.h"
 #include "node/explain/explain_int.h"
 #include "node/registry/registry.h"
@@ -148,6 +150,15 @@ static void build_key(struct can_i_evaluation *x, struct span key, bool raw)
         add_resource(x, call_acl_resource_for_key(CALL_DELETE, key))->plain = raw;
 }
 
+/* The resource is PROJECT/NAME. */
+static void build_lock(struct can_i_evaluation *x)
+{
+    struct lock_name lock = { .name = x->query->resource, .environment = x->query->scope };
+    lock.project = span_cut(&lock.name, '/');
+    add_resource(x, call_acl_resource_for_key(includes(x, "read") ? CALL_READ : CALL_PUT,
+                                              lock_queue(lock, x->arena)));
+}
+
 enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation, const char **detail)
 {
     const struct can_i_query *q = evaluation->query;
@@ -159,6 +170,8 @@ enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation, 
         build_secret(evaluation);
     else if (q->kind == CAN_I_SERVICE)
         build_service(evaluation);
+    else if (q->kind == CAN_I_LOCK)
+        build_lock(evaluation);
     else if (q->kind == CAN_I_CONSUL)
         build_key(evaluation, consul_kv_build_store_key(q->resource, evaluation->arena), false);
     else if (q->kind == CAN_I_KEY)

@@ -47,7 +47,8 @@ static bool owns(const struct kv *kv, const struct project *p, const struct can_
                  struct arena *arena)
 {
     /* The verb admin on a flag is about the rules that all projects share. */
-    if (q->kind == CAN_I_CONFIG || (q->kind == CAN_I_FLAG && !span_is(q->verb, "admin")))
+    if (q->kind == CAN_I_CONFIG || q->kind == CAN_I_LOCK ||
+        (q->kind == CAN_I_FLAG && !span_is(q->verb, "admin")))
         return span_equal(project_name_of(q->resource), p->name);
     if (q->kind == CAN_I_SECRET)
         return span_equal(q->scope, p->name);

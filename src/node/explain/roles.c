@@ -133,8 +133,9 @@ static const char *project_remedy(const struct can_i_evaluation *x)
     struct project_role role;
     struct span name = q->kind == CAN_I_PROJECT  ? q->resource
                        : q->kind == CAN_I_SECRET ? q->scope
-                       : q->kind <= CAN_I_FLAG   ? project_name_of(q->resource)
-                                                 : SPAN_NONE;
+                       : q->kind <= CAN_I_FLAG || q->kind == CAN_I_LOCK
+                           ? project_name_of(q->resource)
+                           : SPAN_NONE;
     bool is_member = project_exists(x->machine->kv, name) &&
                      project_role_of(x->machine->auth, q->user, name, &role) &&
                      role.kind <= PROJECT_OWNER;
@@ -171,7 +172,9 @@ static void explain_no(struct can_i_evaluation *x, const struct auth_names *role
     r->remedy = project_remedy(x);
     if (r->remedy)
         return;
-    if (q->kind == CAN_I_KEY && keys_is_reserved(q->resource))
+    if (q->kind == CAN_I_LOCK)
+        r->remedy = "ask an owner of the project for a role, or for the environment's key";
+    else if (q->kind == CAN_I_KEY && keys_is_reserved(q->resource))
         r->remedy = "keys under confman/ belong to the server: use the command for this kind of "
                     "resource, or ask root";
     else

@@ -20,6 +20,7 @@ static const struct kind {
     [CAN_I_SECRET] = { "secret", "reveal, write, admin", "namespace", "secret" },
     [CAN_I_SERVICE] = { "service", "read, write", "services", "default" },
     [CAN_I_PROJECT] = { "project", "read, manage", NULL, NULL },
+    [CAN_I_LOCK] = { "lock", "read, write", "environment", "default" },
     [CAN_I_CONSUL] = { "consul", KEY_VERBS, NULL, NULL },
     [CAN_I_KEY] = { "key", KEY_VERBS, NULL, NULL },
     [CAN_I_VAULT] = { "vault", "read, list, write, patch, delete", NULL, NULL },
@@ -77,7 +78,7 @@ static const char *select_kind(struct parser *p)
                         : !p->scope_name.len || span_is(p->scope_name, k->scope))
             break;
     if (k == kinds + CAN_I_KINDS)
-        return "kind must be config, flag, secret, service, project, consul, key or vault";
+        return "kind must be config, flag, secret, service, project, lock, consul, key or vault";
     q->kind = (enum can_i_kind)(k - kinds);
     if (p->scope_name.len && (!k->scope || !span_is(p->scope_name, k->scope)))
         return arena_format(p->arena, "%.*s does not apply to the kind %s", SPAN_ARG(p->scope_name),
@@ -105,6 +106,8 @@ static const char *validate(const struct can_i_query *q, struct arena *arena)
         return arena_format(arena, "verb must be one of %s for the kind %s", k->verbs, k->name);
     if (!q->resource.len)
         return "resource is missing: give a key, a name or a path";
+    if (q->kind == CAN_I_LOCK && !memchr(q->resource.data, '/', q->resource.len))
+        return "name a lock with its project, such as shop/nightly";
     if (q->kind == CAN_I_SECRET &&
         (!secret_namespace_good(q->scope) || !secret_path_good(q->resource)))
         return "the secret's namespace or path is not valid: name one secret, such as db/password";

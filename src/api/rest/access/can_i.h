@@ -8,6 +8,7 @@ enum can_i_kind {
     CAN_I_SECRET,
     CAN_I_SERVICE,
     CAN_I_PROJECT,
+    CAN_I_LOCK,
     CAN_I_CONSUL,
     CAN_I_KEY,
     CAN_I_VAULT,

@@ -35,7 +35,7 @@ static int auth_status(const struct options *o, struct arena *arena)
 /* ---- confman auth ---- */
 
 static const struct cli_option opt_kind = {
-    "kind", OPTION_TEXT, "config|flag|secret|service|project|consul|key|vault",
+    "kind", OPTION_TEXT, "config|flag|secret|service|project|lock|consul|key|vault",
     .text = "the kind of RESOURCE. The default is secret with --namespace, service with "
             "--services, and config otherwise"
 };
