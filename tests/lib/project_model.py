@@ -134,7 +134,7 @@ def action_of(one: Row) -> Action:
         kind = "secret"
     if one.route == "DRAFT" and not one.first:      # whether a draft exists
         return Action(one, "review", "read")
-    if one.path == "/v1/schemas/app.s":             # a schema of no project
+    if one.path == "/v1/schemas/app.s" or kind == "lock":       # of none of the two projects
         return Action(one, "", "")
     verb = next((verb for verb, matches in VERBS if matches(one)), VERB_OF_USERS.get(one.may, ""))
     assert kind or not verb, "add %s to KINDS in lib/project_model.py" % routes.label(one)

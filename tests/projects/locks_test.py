@@ -102,6 +102,17 @@ class Rest(LockTest):
             client.expect(403, "POST", "/v3/kv/put", dict(key=b64(prefix + "0")))
         self.assertTrue(ours.ask("renew")["held"])
 
+    def test_a_preview_has_locks_of_its_own(self) -> None:
+        ci = self.shop.rest["ci"]
+        ci.post("projects/shop/environments", dict(name="pr-1", parent="dev", ttl_s=3600))
+        key = ci.post("projects/shop/keys", dict(environment="pr-1"))["key"]
+        holder = Contender(self.root.using(token=key), self.name)
+        self.assertTrue(self.contender("dev").ask("acquire")["held"])
+        token = holder.ask("acquire")["token"]
+        lock, = self.shop.rest["developer"].get("locks?environment=pr-1")["locks"]
+        self.assertEqual((lock["environment"], lock["holder"]["token"]), ("pr-1", token))
+        self.assertFalse(self.contender("developer", "environment=pr-1").ask("acquire")["held"])
+
     def test_a_write_with_an_old_token_is_refused(self) -> None:
         developer = self.shop.rest["developer"]
         old, new = (self.contender("developer", "environment=dev") for _ in range(2))

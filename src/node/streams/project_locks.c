@@ -298,14 +298,18 @@ static void complete_name(struct lock_call *c)
     struct lock_name *lock = &c->lock;
     struct project_role key;
     *lock = c->asked->lock;
-    if (call_application_key(c->request.call, &key) &&
+    if (call_selected_project(c->request.call, &key) &&
         (!lock->project.len || span_equal(lock->project, key.project))) {
         lock->project = arena_copy(c->arena, key.project);
         if (!lock->environment.len)
             lock->environment = arena_copy(c->arena, key.environment);
     }
-    if (!lock->project.len && c->asked->verb != LOCK_LIST)
+    if (!lock->project.len && (c->asked->verb != LOCK_LIST || lock->environment.len))
         lock->project = arena_copy(c->arena, find_own_project(c));
+    if (lock->project.len && lock->environment.len)
+        lock->environment = arena_copy(
+            c->arena, own_environment_resolve(c->node->machine.kv, lock->project, c->request.user,
+                                              lock->environment, c->arena));
 }
 
 static enum err describe(struct call_request *request)
@@ -329,6 +333,7 @@ static enum err check_name(struct lock_call *c)
     const struct kv *kv = c->node->machine.kv;
     struct arena *turn = &c->node->turn;
     struct project p;
+    struct project_environment unused;
     if (!c->queue.len)
         return fail(c, ERR_BAD_REQUEST,
                     c->lock.project.len
@@ -337,7 +342,7 @@ static enum err check_name(struct lock_call *c)
                           "use an application's key");
     if (!project_load(kv, c->lock.project, turn, &p))
         return ERR_PROJECT_NOT_FOUND;
-    if (!project_scope_find(project_scope(kv, &p, turn), c->lock.environment))
+    if (!project_find_environment(kv, &p, c->lock.environment, turn, &unused))
         return fail(c, ERR_UNKNOWN_ENVIRONMENT,
                     arena_format(c->arena, "the project %.*s has no environment %.*s",
                                  SPAN_ARG(p.name), SPAN_ARG(c->lock.environment)));
@@ -397,6 +402,8 @@ static const char *explain_denial(const struct lock_call *c)
     struct project_role role;
     bool is_member =
         project_role_of(c->node->machine.auth, c->request.user, c->lock.project, &role);
+    struct span environment =
+        own_environment_shorten(c->node->machine.kv, c->lock.project, c->lock.environment);
     const char *why = !is_member ? "you have no role in the project; one of its owners can add you"
                       : role.kind == PROJECT_APP ? "this key is for another environment"
                       : c->request.writes
@@ -405,7 +412,7 @@ static const char *explain_denial(const struct lock_call *c)
                           : "your role does not reach that environment";
     return arena_format(c->arena, "permission denied: you cannot %s the locks of %.*s in %.*s: %s",
                         c->request.writes ? "use" : "see", SPAN_ARG(c->lock.project),
-                        SPAN_ARG(c->lock.environment), why);
+                        SPAN_ARG(environment), why);
 }
 
 static void refused(struct call_request *request, enum err e)

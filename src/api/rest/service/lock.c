@@ -163,14 +163,17 @@ enum err lock_parse_fence_header(const struct http_request *http, struct arena *
 
 /* ---- responses ---- */
 
-static void write_holder(struct jsonw *w, const struct kv *kv, const struct kv_version *holder)
+static void write_holder(struct jsonw *w, const struct kv *kv, struct lock_name lock,
+                         const struct kv_version *holder, struct arena *arena)
 {
     if (!holder) {
         jsonw_put_raw(w, "holder", SPAN("null"));
         return;
     }
     jsonw_put_object(w, "holder");
-    jsonw_put_number(w, "token", kv_create_revision(holder));
+    struct lock_fence fence = { lock, kv_create_revision(holder) };
+    jsonw_put_number(w, "token", fence.token);
+    jsonw_put_text(w, "fence", lock_fence_format(fence, arena));
     jsonw_put_text(w, "value", kv_value(holder));
     jsonw_put_text(w, "user", kv_author(kv, holder));
     jsonw_put_time(w, "queued_at", kv_updated_ms(holder));
@@ -187,7 +190,7 @@ void lock_answer_outcome(const struct kv *kv, const struct lock_outcome *outcome
         jsonw_put_text(w, "fence", lock_fence_format(outcome->fence, arena));
     jsonw_put_number_if_set(w, "ttl_ms", outcome->ttl_ms);
     if (outcome->holder)
-        write_holder(w, kv, outcome->holder);
+        write_holder(w, kv, outcome->fence.lock, outcome->holder, arena);
     jsonw_put_bool_if_set(w, "skipped", outcome->skipped);
     http_finish_json_response(w, 200, arena, out);
 }
@@ -202,8 +205,8 @@ static void write_lock(struct jsonw *w, const struct kv *kv, struct lock_name lo
     const struct kv_version *run = kv_get(kv, ARENA_JOIN(arena, queue, SPAN("/")), 0);
     jsonw_put_text(w, "name", lock.name);
     jsonw_put_text(w, "project", lock.project);
-    jsonw_put_text(w, "environment", lock.environment);
-    write_holder(w, kv, lock_find_key(kv, queue, 0, arena));
+    jsonw_put_text(w, "environment", own_environment_shorten(kv, lock.project, lock.environment));
+    write_holder(w, kv, lock, lock_find_key(kv, queue, 0, arena), arena);
     jsonw_put_number(w, "waiting", contenders ? contenders - 1 : 0);
     if (run)
         jsonw_put_time(w, "last_run_at", kv_updated_ms(run));

@@ -266,25 +266,17 @@ int project_lock_hold(const struct options *o, const char *value, struct arena *
 
 /* ---- other people's turns ---- */
 
-static void print_leader(const struct options *o, const json_t *lock, struct arena *arena)
+static void print_leader(const struct options *o, const json_t *holder)
 {
-    const json_t *holder = json_object_get(lock, "holder");
     struct span value = jsonr_get_text(holder, "value");
-    struct lock_fence fence = { { jsonr_get_text(lock, "project"),
-                                  jsonr_get_text(lock, "environment"),
-                                  jsonr_get_text(lock, "name") },
-                                jsonr_get_integer(holder, "token") };
-    turn_print(o, lock_fence_format(fence, arena), &value);
-    arena_reset(arena);
+    turn_print(o, jsonr_get_text(holder, "fence"), &value);
 }
 
 int project_lock_observe(const struct options *o)
 {
     struct session s = open_session(o, OBSERVE_WAIT_MS, SLACK_MAX_MS);
-    struct arena scratch;
     int64_t token = 0, answered_ms = loop_lasting_ms();
     int status = EXIT_DONE;
-    arena_open(&scratch, &cli_heap);
     while (status == EXIT_DONE ||
            (status == EXIT_UNREACHABLE && loop_lasting_ms() < answered_ms + TURN_TTL_S * 1000)) {
         struct buf path;
@@ -296,13 +288,12 @@ int project_lock_observe(const struct options *o)
         int64_t newest = jsonr_get_integer(json_object_get(lock, "holder"), "token");
         if (status == EXIT_DONE) {
             if (newest && newest != token)
-                print_leader(o, lock, &scratch);
+                print_leader(o, json_object_get(lock, "holder"));
             token = newest;
             answered_ms = loop_lasting_ms();
         }
         json_decref(lock);
     }
-    arena_close(&scratch);
     disconnect(&s);
     return status == EXIT_UNREACHABLE ? report_outage(o) : status;
 }
