@@ -27,7 +27,7 @@ EXPECTED = {("getRegionHealth", "unhealthy")}
 MAY_BE_REFUSED = set("""
     sendToStream deleteSink getBatch
     resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
-    confirmSealCopy uploadSnapshot
+    confirmSealCopy uploadSnapshot forceLock
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
     createJoinToken revokeJoinToken joinCluster getRegionHealth explainRegionChoice getRegion
     removeRegion getRegionExposure drainRegion drillRegion sharePrefix unsharePrefix moveHome
