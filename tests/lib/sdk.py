@@ -33,6 +33,11 @@ The drivers of the SDKs have more commands. JSON is the rest of the line.
     balance SERVICE ZONE                like watch, but picks by weight, and by zone unless it is -
     picks SERVICE N                     picks {counts}, by address
     failing SERVICE ADDRESS             reported
+    lock NAME TTL_S                     locked {token, fence}; later perhaps lost {token}
+    try_lock NAME TTL_S                 the same, or busy
+    campaign NAME TTL_S VALUE           like lock
+    held NAME, release NAME             held {held}, released
+    leader NAME, observe NAME           leader {value, token}; both are null if there is none
 
 A command that fails prints `error`. With DRIVER_TOKEN_CALLBACK, a callback reads the token from
 that file. With DRIVER_PREFIX=-, an SDK's driver names no prefix.

@@ -19,7 +19,8 @@ from lib.sdk import BUILD, LANGUAGES, PASSWORD, Relay, SecureCluster, poll
 from lib.sdk_scenarios import DEFAULTS, DELETE, SCENARIOS, TOKEN_WORDS, Runner, scenario
 from sdk.scenarios.team import Team
 
-for subject in "flags", "providers", "writes", "balancing", "tokens", "large", "outage", "projects":
+for subject in ("flags", "providers", "writes", "balancing", "tokens", "large", "outage",
+                "projects", "locks"):
     importlib.import_module("sdk.scenarios." + subject)
 
 

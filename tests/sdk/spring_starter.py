@@ -123,7 +123,7 @@ def test_a_project_restarts_during_an_outage(node, tmp_path):
     with Node(args=["--seal-key-file", make_key(tmp_path / "seal")]) as own:
         team = Team(enable_auth(own), "shop")
         developer = team.rest["developer"]
-        developer.put("secrets/shop/dev/db", dict(data=dict(password="hunter2")))
+        developer.put("secrets/dev/db?namespace=shop", dict(data=dict(password="hunter2")))
         developer.put("flags/shop.new-checkout?environment=dev", dict(enabled=True))
         for key, value in dict(timeout=5, region="eu",
                                name="${secret:shop/dev/db#password}").items():
