@@ -1,6 +1,9 @@
 """Applications that name no prefix, with a project's key or with a developer's login."""
-import json
+import contextlib
+import subprocess
 
+from lib.issuer import Issuer
+from lib.node import confman_bin
 from lib.sdk import PASSWORD, poll
 from lib.sdk_scenarios import Application, sdk_scenario
 from sdk.scenarios.flags import REMOTE_RULE, await_result, evaluate, put_flag
@@ -36,12 +39,22 @@ def project_on_a_laptop(app: Application) -> None:
     laptop = dict(CONFMAN_TOKEN=None, CONFMAN_PROJECT=team.name, CONFMAN_ENVIRONMENT="dev",
                   XDG_CONFIG_HOME=str(team.folder))
     app.fails_to_start("run `confman login`", **{**team.variables, **laptop})
-    member = app.cluster.running()[0]
-    token = app.call("POST", "/v1/login", dict(user=team.name, password=PASSWORD))["token"]
-    (team.folder / "confman").mkdir()
-    (team.folder / "confman" / "logins.json").write_text(json.dumps(dict(logins=[dict(
-        context="", addresses=[member.endpoint], endpoint=member.url, token=token,
-        cacert=app.cluster.cert, cert="", key="", insecure_skip_tls_verify=False)])))
+    subprocess.run([confman_bin(), "login", "--user", f"{team.name}:{PASSWORD}"], check=True,
+                   env=dict(CONFMAN_ENDPOINT=app.cluster.urls, CONFMAN_CACERT=app.cluster.cert,
+                            HOME=str(team.folder), XDG_CONFIG_HOME=str(team.folder)))
     driver = team.start(**laptop, CONFMAN_ENDPOINT=None, CONFMAN_CACERT=None)
     driver.expect("config", timeout=7)
     assert evaluate(app, driver, "fast")["value"] is True
+
+
+@sdk_scenario
+def project_of_a_bound_token(app: Application) -> None:
+    """The token's text shows neither the project nor the environment."""
+    team = Team(app)
+    issuer = app.cleanup.enter_context(contextlib.closing(Issuer()))
+    app.call("PUT", "/v1/issuers/" + team.name, dict(url=issuer.url))
+    team.add_key("prod", name="pod", issuer=team.name, subject="web")
+    token, other = [issuer.token(sub=sub, aud="confman/" + team.name) for sub in ("web", "job")]
+    team.fill_cache(CONFMAN_TOKEN=token)
+    team.expect_everything(team.start(**team.offline(CONFMAN_TOKEN=token)))
+    app.fails_to_start("is for the subject", **team.offline(CONFMAN_TOKEN=other))
