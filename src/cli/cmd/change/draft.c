@@ -119,7 +119,7 @@ static void print_draft(const json_t *d)
                terminal_escape_single_line(json_string_value(json_array_get(holders, i))));
     if (text_in(d, "change_log")[0])
         printf("change log: %s\n", text_in(d, "change_log"));
-    long long needed = jsonr_get_integer(approvals, "needed");
+    long long needed = json_object_get(d, "emergency") ? 0 : jsonr_get_integer(approvals, "needed");
     size_t given = json_array_size(json_object_get(approvals, "given"));
     if (needed && given > (size_t)needed)
         printf("approvals: %zu (%lld needed)\n", given, needed);
@@ -294,7 +294,8 @@ static const struct cli_verb draft_verbs[] = {
       .body = "{text=$2}", .print = print_with_warning, .text = "add a comment",
       .options = { &opt_show_revision }, .would = "comment on draft $1" },
     { "approve ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:approve?revision",
-      .body = "{text=$2}?", .print = print_with_warning, .text = "approve a draft, or review an emergency change",
+      .body = "{text=$2}?", .print = print_with_warning,
+      .text = "approve a draft, or review an emergency change",
       .options = { &opt_show_revision }, .would = "approve draft $1" },
     { "reject ID [TEXT]", VERB_WRITES, .method = "POST", .path = "/v1/drafts/#1:reject?revision",
       .body = "{text=$2}?", .print = print_with_warning, .text = "reject a draft",

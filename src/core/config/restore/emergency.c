@@ -63,8 +63,7 @@ enum err emergency_check(const struct change_set *c, const struct kv *kv, struct
         return refuse(why, ERR_PERMISSION_DENIED,
                       arena_format(arena,
                                    "permission denied: only an approver or an owner of project "
-                                   "%.*s can make an emergency change; confman project show lists "
-                                   "them",
+                                   "%.*s can make an emergency change",
                                    SPAN_ARG(p.name)));
     if (!c->consent->restores && !p.any_emergency)
         return refuse(why, ERR_EMERGENCY,
