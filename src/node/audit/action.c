@@ -374,17 +374,29 @@ static const char *environment_action(struct action *a, const struct rest_call *
     return rest->deletes ? "environment.delete" : "environment.set";
 }
 
+/* Returns false unless the route is one below /v1/projects/. */
+static bool find_project_action(struct action *a, const struct rest_call *rest, const char **id)
+{
+    int route = rest->route;
+    if (route >= ROUTE_PROJECT && route <= ROUTE_PROJECT_KEYS && rest->project)
+        *id = project_action(a, rest->project);
+    else if (route == ROUTE_PROJECT_SHARES && rest->share && rest->share->share.name.len)
+        *id = share_action(a, rest);
+    else if (route == ROUTE_PROJECT_ENVIRONMENTS && rest->own_environment)
+        *id = environment_action(a, rest);
+    else
+        return false;
+    return true;
+}
+
 /* Returns the action that a route stands for, or NULL if the keys decide. */
 static const char *route_action(struct action *a, const struct call *call, bool proposed)
 {
     const struct rest_call *rest = call ? call->rest : NULL;
     int route = rest ? rest->route : -1;
-    if (route >= ROUTE_PROJECT && route <= ROUTE_PROJECT_KEYS && rest->project)
-        return project_action(a, rest->project);
-    if (route == ROUTE_PROJECT_SHARES && rest->share && rest->share->share.name.len)
-        return share_action(a, rest);
-    if (route == ROUTE_PROJECT_ENVIRONMENTS && rest->own_environment)
-        return environment_action(a, rest);
+    const char *id;
+    if (rest && find_project_action(a, rest, &id))
+        return id;
     if (route >= ROUTE_DATABASES && route <= ROUTE_ROTATION && rest->database)
         return database_action(a, rest->database, proposed);
     if (rest && rest->secret)

@@ -47,6 +47,7 @@ class Share(Step):
     def check_readers(self, world: World, is_shared: bool) -> None:
         """Whoever reads the reader's own objects in an environment reads the shared one there."""
         m = world.m
+        request: tuple[str, str, Any]
         for env in ("dev", "prod"):
             if self.kind == "secret":
                 place, name, own = "secret", f"{self.project}/{env}/db", f"{self.reader}/{env}/db"
