@@ -103,7 +103,7 @@ export async function openDrafts(kind, project) {
   changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
   all.forEach((d, i) => {
     for (const x of changes[i] || []) {
-      if (["environment", "schema", "segment"].includes(x.kind)) continue;
+      if (["environment", "schema", "secret", "segment"].includes(x.kind)) continue;
       const id = `${x.environment || d.environment}/${x.key}`;
       if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
     }
@@ -207,7 +207,7 @@ function standing(d, renew, mustRoll) {
 async function publishedItems(d) {
   const items = await Promise.all(
     d.changes.map(async ({ kind = "config", key, environment = d.environment }) => {
-      if (kind === "environment" || kind === "schema") return null;
+      if (["environment", "schema", "secret"].includes(kind)) return null;
       const page = await versions(kind, key, environment, d.published_revision, 2).catch(
         () => null,
       );
@@ -234,7 +234,7 @@ function stateChip({ state, approvals: a, conflicts, rolled_back: rolledBack, em
 const nameOf = (d, x) =>
   x.kind === "environment" || x.kind === "schema"
     ? `the ${x.kind === "schema" ? "schema" : "parent"} of ${x.key}`
-    : `${x.kind === "segment" ? "segment " : ""}${x.key ?? "segments"} ` +
+    : `${/^(segment|secret)$/.test(x.kind) ? `${x.kind} ` : ""}${x.key ?? "segments"} ` +
       `in ${shortEnvironment(x.environment || d.environment)}`;
 const changesOf = (d) =>
   d.changes ? firstOf(d.changes.map((x) => nameOf(d, x))) : plural(d.change_count, "change");
@@ -270,7 +270,10 @@ function changePages(d) {
     place = h("div", { class: "group" });
   /** @type {(x: any) => any} */
   const listed = (x) =>
-    group(nameOf(d, x), h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path));
+    group(
+      nameOf(d, x),
+      h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.fields?.join(", ") ?? x.op ?? x.path),
+    );
   let offset = d.next_offset;
   /** @param {number} first */
   async function show(first) {
@@ -453,7 +456,7 @@ function drawDraft(view, d, changed) {
         (d.state === "scheduled"
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [
-              action("Schedule…", schedule, "is scheduled"),
+              !d.changes.some((x) => x.fields) && action("Schedule…", schedule, "is scheduled"),
               rolls &&
                 action(
                   "Roll out…",

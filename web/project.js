@@ -15,7 +15,7 @@ import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
   isInProject,
   labelOf,
-  mayManage,
+  mayAudit,
   prefixesOf,
   projectPath,
   readOwnEnvironments,
@@ -24,6 +24,7 @@ import {
   shortName,
 } from "./scope.js";
 import { searchServer } from "./search.js";
+import { proposeSecret } from "./secrets.js";
 import { findServices, serviceState } from "./services.js";
 import { Store } from "./store.js";
 import { previewOf } from "./value.js";
@@ -69,7 +70,7 @@ export async function enterProject(view) {
   selectProject(project);
   if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
-    .filter(([x]) => x !== "audit" || mayManage(project))
+    .filter(([x]) => x !== "audit" || mayAudit(project))
     .filter(([x]) => x !== "secrets" || secretEnvironments(project, "read").length)
     .map(([x, title]) => {
       const href = address(x, { project: name });
@@ -307,6 +308,9 @@ export async function project(view) {
         { class: "actions" },
         project.environments.some((x) => canConfig("propose", x, `${project.name}/`)) &&
           button("Roll back…", () => rollBackProject(latest).catch(complain)),
+        project.role === "developer" &&
+          project.review.length > 0 &&
+          button("Propose a secret…", () => proposeSecret(latest).catch(complain)),
         mayAll() &&
           menu("Manage", [
             ["Settings…", () => editProject(latest).catch(complain)],

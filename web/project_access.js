@@ -3,6 +3,7 @@ import { GRACE, LASTS, ends, told } from "./accounts.js";
 import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { bindingFields, readIssuers } from "./issuers.js";
+import { offerRotation } from "./leavers.js";
 import { addButton, card, checkbox, cut, hint, input, padded, rowButton, select } from "./parts.js";
 import { labelled, mayManage, projectPath, shortEnvironment } from "./scope.js";
 
@@ -17,7 +18,8 @@ const KINDS = [
 /** @type {Record<string, string>} */
 const ROLES = {
   viewer: "Reads configs, flags, services and history.",
-  developer: "Also changes environments without review, and proposes changes in the others.",
+  auditor: "Also reads the audit log and who has access, but no secret. Changes nothing.",
+  developer: "Changes environments without review, and proposes changes in the others.",
   approver: "Also approves and publishes drafts, and reads and writes all secrets.",
   owner: "Also manages members, keys and schemas.",
 };
@@ -73,13 +75,19 @@ export function membersCard(project, changed) {
         return call("POST", path, { user: full, role: role.value });
       },
     });
-    if (done) (note(`${done.user} has the role ${done.role} in ${name}.`), changed());
+    if (!done) return;
+    note(`${done.user} has the role ${done.role} in ${name}.`);
+    await offerRotation(name, done.seen_keys);
+    changed();
   }
   /** @param {string} user */
   async function remove(user) {
     const text = "They lose the access that the project gives them at once.";
-    if (await confirmRemoval(`${user} from ${name}`, text, `${path}?${queryOf({ user })}`))
-      (note(`${user} is removed from ${name}.`), changed());
+    const done = await confirmRemoval(`${user} from ${name}`, text, `${path}?${queryOf({ user })}`);
+    if (!done) return;
+    note(`${user} is removed from ${name}.`);
+    await offerRotation(name, done.seen_keys);
+    changed();
   }
   const owners = members.filter((x) => x.role === "owner"),
     onlyOwner = owners.length === 1 && owners[0]; // the server refuses to remove the last one

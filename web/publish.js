@@ -49,6 +49,7 @@ const OUTDATED = "Values have changed since this review opened. Cancel it and re
  * @property {string} [change] added, changed or removed; a large plan may have it without values
  * @property {any} [inherited] what counts while the environment has none of its own
  * @property {{from?: any, to?: any, after_draft?: number}} [effective] the server's form of that
+ * @property {string[]} [fields] the names in the version of a secret that a draft proposes
  * @property {string} [op] switch_off or switch_on: a transaction sends it in place of `to`
  * @property {boolean} [force] deletes a copy that is off, although the inherited flag is on
  * @property {(value: any, before: any, now: any) => any} [rebased] returns the value to write if
@@ -115,7 +116,9 @@ function plannedParent(name, from, to) {
 }
 
 /** @param {Item} item */
-export function plannedChange({ kind, key, environment, from, to, inherited, effective, change }) {
+export function plannedChange(item) {
+  const { kind, key, from, to, effective, change, fields } = item;
+  let { environment, inherited } = item;
   if (effective) inherited = [effective.from, effective.to].find((x) => x?.inherited);
   if (kind === "flagset") environment ??= key;
   const earlier = effective?.after_draft;
@@ -128,6 +131,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited, eff
         `${environment ? ` in ${shortEnvironment(environment)}` : ""}, ` +
           `${change}; its values are not shown`,
       ),
+      fields && h("span", {}, `. Its fields: ${fields.join(", ") || "none"}.`),
     );
   if (kind === "environment") return plannedParent(key, from, to);
   const parent = inherited && (inherited.from || inherited.environment);

@@ -69,6 +69,14 @@ export const canFlags = (verb, environment, prefix = "") =>
 
 export const secretKey = (namespace, path) => `confman/secret/${namespace}/${path}`;
 
+/**
+ * Whoever may propose a project's configs may propose its secrets. `key` is NAMESPACE/PATH.
+ * @type {(verb: string, environment: string, key: string) => boolean}
+ */
+const canSecret = (verb, environment, key) =>
+  may("write", `confman/secret/${key}`) ||
+  (verb === "propose" && canConfig(verb, environment, key));
+
 /** The same for an item of a change. */
 export const can = (verb, { kind, environment, key }) =>
   kind === "flagset"
@@ -77,7 +85,7 @@ export const can = (verb, { kind, environment, key }) =>
       ? may("write", `confman/env/${key}`)
       : kind === "segment"
         ? canFlag(verb, environment, `${key}/segment`)
-        : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
+        : ({ flag: canFlag, secret: canSecret }[kind] ?? canConfig)(verb, environment, key);
 
 // Every project's roles read "application/" and "NAME.", but a team's configs are below "NAME/".
 const isMinor = (prefix) => prefix === "application/" || prefix.endsWith(".");

@@ -64,7 +64,11 @@ export const mayManage = (project) => mayAll() || project.role === "owner";
  * Whether the user can ask who has access to what this project owns, or else any project.
  * @type {(project?: string) => boolean}
  */
-export const mayAskWhoCan = (project) => mayAll() || isInProject(project, /^(owner|approver)@/);
+export const mayAskWhoCan = (project) =>
+  mayAll() || isInProject(project, /^(owner|approver|auditor)@/);
+
+/** @type {(project: Project) => boolean} */
+export const mayAudit = (project) => mayManage(project) || isInProject(project.name, /^auditor@/);
 
 /** @type {(project: Project, right: string) => string[]} */
 export const secretEnvironments = (project, right) =>

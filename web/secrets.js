@@ -103,8 +103,8 @@ function fieldRow(oldName, oldValue) {
   });
 }
 
-// `folder` selects the environment of a project's new secret.
-async function write(namespace, path, version, old, folder) {
+// `folder` selects the environment of a project's new secret. With `proposes`, it makes a draft.
+async function write(namespace, path, version, old, folder, proposes = false) {
   const name = input(path, { autofocus: true }),
     full = () => (folder ? `${folder.value}/` : "") + name.value,
     nameField = field("Path", name, "Slashes group secrets, as in db/main.");
@@ -122,13 +122,14 @@ async function write(namespace, path, version, old, folder) {
     ? "Fields that you leave empty keep their value."
     : `Version ${version} is deleted or destroyed. Enter all fields, or roll back first.`;
   const done = await dialog({
-    title: version ? `New version of ${path}` : "New secret",
-    action: "Store",
+    title: proposes ? "Propose a secret" : version ? `New version of ${path}` : "New secret",
+    action: proposes ? "Propose" : "Store",
     wide: true,
     body: [
       version
         ? hint(advice)
         : h("div", { class: "fields" }, nameField, folder && field("Environment", folder)),
+      proposes && hint("It replaces all fields of an existing secret. Reviewers see their names."),
       rows,
       addButton("Field", add, "small"),
     ],
@@ -147,6 +148,10 @@ async function write(namespace, path, version, old, folder) {
         if (key) data.set(key, value);
       }
       if (!data.size) throw new Error("A secret needs at least one field.");
+      if (proposes)
+        return call("POST", "/v1/txn?as=draft", [
+          { kind: "secret", namespace, path: full(), data: Object.fromEntries(data) },
+        ]);
       return call("PUT", urlOf(full(), { namespace, version }), {
         data: Object.fromEntries(data),
       }).catch((e) => {
@@ -162,8 +167,17 @@ async function write(namespace, path, version, old, folder) {
   });
   removeEventListener("beforeunload", warn);
   const warning = done?.warning ? ` Warning: ${done.warning}.` : "";
-  if (done) note(`${done.path} is stored as version ${done.version}.${warning}`);
+  if (done && proposes) note(`Draft ${done.id} is proposed.${warning}`);
+  else if (done) note(`${done.path} is stored as version ${done.version}.${warning}`);
   return done;
+}
+
+/** @param {import("./scope.js").Project} project */
+export async function proposeSecret(project) {
+  const reviewed = project.environments.filter((x) => project.reviewed.includes(x)),
+    folders = reviewed.map((x) => x.replace(`${project.name}.`, "")),
+    draft = await write(project.name, "", 0, undefined, select("", folders, folders[0]), true);
+  if (draft) location.hash = address("drafts", { project: project.name, id: draft.id });
 }
 
 async function reveal(namespace, path, version, place) {

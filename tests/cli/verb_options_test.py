@@ -95,6 +95,7 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
                   "from", "seal-key", "share-file", "config-file", "backup-unencrypted")),
               *(("project member " + verb, option) for verb in ("add", "remove")
                 for option in ("rotate-keys", "grace")),
+              *((verb, "add-to") for verb in ("config set", "config delete", "secret put")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}

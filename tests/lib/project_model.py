@@ -48,7 +48,7 @@ ON_CONFIGS = dict(
 TABLE = dict(
     config=ON_CONFIGS, flag=ON_CONFIGS, raw=ON_CONFIGS,
     secret=dict(read=(WRITERS + " app", REVIEWERS + " app"), write=(WRITERS, REVIEWERS),
-                find_mount=(" ".join((WRITERS, *APPS)),) * 2),
+                propose=(WRITERS + " ci",) * 2, find_mount=(" ".join((WRITERS, *APPS)),) * 2),
     service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
     lock=dict(read=(READERS + " ci app",) * 2, write=(WRITERS + " ci app", REVIEWERS + " app")),
     review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas
@@ -202,6 +202,8 @@ ACTIONS = [
     variant("project", "manage", "PROJECT_KEYS", "POST", PUBLIC_KEY[1] + "?key=web{n}&action=set",
             dict(origins=["https://shop.example"]), PUBLIC_KEY),
     variant("config", "write", "DRAFT", "POST", routes.ONE + ":publish", {}, routes.PROPOSE),
+    variant("secret", "propose", "TXN", "POST", "/v1/txn?as=draft",
+            [dict(kind="secret", namespace="{project}", path="{t}", data=dict(a="v{n}"))]),
     variant("secret", "read", "CONFIG", "GET", "/v1/config/{project}.link?resolve=true&" + E, None),
     # No role reaches beyond its project through what is shared, a parent or a reference.
     variant("", "", "CONFIG", "PUT", "/v1/config/application/a?" + E, dict(value=1)),

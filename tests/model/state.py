@@ -17,7 +17,8 @@ REFUSED_SIZE = 13       # A picky application refuses this value of `size`.
 
 ALL = "read propose approve publish write steer"
 # What a project's role allows on configs and flags: in dev, and in the reviewed environments.
-ROLES = dict(viewer=("read", "read"), developer=(ALL, "read propose"), approver=(ALL, ALL),
+ROLES = dict(viewer=("read", "read"), auditor=("read", "read"),
+             developer=(ALL, "read propose"), approver=(ALL, ALL),
              owner=(ALL, ALL), ci=("read propose publish write steer", "read propose publish"))
 SCHEMAS = {     # Each has its JSON Schema, and the same test in Python.
     "small": (dict(type="integer", maximum=50), lambda v: type(v) is int and v <= 50),

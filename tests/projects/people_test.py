@@ -140,7 +140,8 @@ class Auditors(ProjectTest):
 
     def test_who_can_drafts_and_no_secret(self):
         asked = "who-can?verb=reveal&kind=secret&resource=prod/db&namespace="
-        self.assertIn("shop-approver", [x["name"] for x in self.eve.get(asked + "shop")["subjects"]])
+        subjects = self.eve.get(asked + "shop")["subjects"]
+        self.assertIn("shop-approver", [subject["name"] for subject in subjects])
         self.eve.expect(403, "GET", asked + "shop-2")
         self.assertEqual(len(self.eve.get("drafts")["items"]), 1)
         self.eve.expect(403, "GET", "secrets/prod/db?namespace=shop")

@@ -105,7 +105,8 @@ class SecretDrafts(ProjectTest):
 
     def test_the_value_is_gone_once_the_draft_is_closed(self):
         other = dict(changes=[dict(key="shop/" + self.name, environment="prod", value=1)])
-        for method, suffix, body in ("POST", ":reject", {}), ("DELETE", "", None), ("PUT", "", other):
+        for method, suffix, body in (("POST", ":reject", {}), ("DELETE", "", None),
+                                     ("PUT", "", other)):
             draft = self.propose(self.item())
             kept = self.developer.get(draft)["changes"]
             self.assertTrue(self.holds_values(draft))
@@ -150,6 +151,16 @@ class SecretDrafts(ProjectTest):
         self.developer.expect(403, "POST", draft + ":approve", {})
         theirs = other.rest["developer"].post("txn?as=draft", [self.item(namespace="other")])
         self.assertEqual((theirs["approvals"]["needed"], theirs["environment"]), (2, "prod"))
+
+    def test_an_own_environment_below_a_reviewed_one(self):
+        self.cli("owner", "environment", "add", "canary", "--parent", "prod")
+        read = self.developer.post("txn?as=draft", [self.item(path="canary/a")])
+        self.assertEqual((read["approvals"]["needed"], read["environment"]), (1, "shop.canary"))
+        draft = "drafts/%d" % read["id"]
+        self.cli("developer", "config", "set", "a", "1", "-e", "canary", "--add-to", read["id"])
+        self.publish(draft)
+        self.assertEqual(self.cli("approver", "secret", "get", "a", "-e", "canary").stdout,
+                         "key=%s\n" % VALUE)
 
     def test_what_cannot_work_is_refused(self):
         self.approver.put(self.path, dict(data=dict(used="x")))

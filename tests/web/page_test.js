@@ -36,6 +36,7 @@ const tests = {
   ...require("./path_test.js"),
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
+  ...require("./people_test.js"),
   ...require("./projects_test.js"),
   ...require("./issuers_test.js"),
   ...require("./environments_test.js"),

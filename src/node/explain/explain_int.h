@@ -43,8 +43,8 @@ struct can_i_evaluation {
 enum err explain_decide(struct can_i_evaluation *x, const char **detail) MUST_CHECK;
 /* Turns a "no" into a "yes" if the user's login at Vault's userpass method is allowed. */
 void explain_try_userpass(struct can_i_evaluation *x);
-/* explain.c: true if the caller is root, or is an auditor or has at least this role in a project that owns the
- * resource. */
+/* explain.c: true if the caller is root, or is an auditor or has at least this role in a project
+ * that owns the resource. */
 bool explain_caller_may_ask(const struct call_request *request, enum project_role_kind least);
 /* who_can.c */
 extern const struct call_ops who_can_ops;

@@ -3,11 +3,12 @@ import re
 
 from model.state import Skip, User
 from model.step import Step
-from model.world import user_name
+from model.world import expect_equal, user_name
 
 PEOPLE = dict(vera="viewer@shop", dan="developer@shop", amy="approver@shop", olga="owner@shop",
               oscar="ops", rita="oncall")
 KEYS = {"shop--ci": "ci@shop", "shop--job": "app-dev@shop"}
+RANKS = (None, "viewer", "auditor", "developer", "approver", "owner")
 OWN_ROLES = ("ops", "oncall")
 
 
@@ -42,7 +43,7 @@ class Member(Step):
         usual = PEOPLE[user].split("@")[0] if "@" in PEOPLE[user] else None
         lacks_it = usual and PEOPLE[user] not in d.m.roles(user)
         return dict(user=user, role=usual if lacks_it else d.choice(
-            (None, None, "viewer", "developer", "approver", "owner")))
+            (None, None, "viewer", "auditor", "developer", "approver", "owner")))
 
     def model(self, m):
         needs_owner(m, self.who)
@@ -54,6 +55,9 @@ class Member(Step):
         m.users[self.user] = user._replace(
             roles=frozenset(roles | ({self.role + "@shop"} if self.role else set())))
         m.refuse(before and not owners(m), "last owner")
+        loses = any(f"{role}@shop" in user.roles for role in RANKS[RANKS.index(self.role) + 1:])
+        self.seen = {key[6:] for key in KEYS if loses and key in m.users and
+                     self.user in m.users[key].holders}
         m.doubt(any(m.users[who].disabled for who in (*before, self.user)), "a disabled member")
 
     def rest(self, c):
@@ -64,6 +68,12 @@ class Member(Step):
     def cli(self, c):
         return c.cli("project", "member", "add" if self.role else "remove", "shop", self.user,
                      **{"as": self.role})
+
+    def accepted(self, world, reply):
+        named = ({key["name"] for key in reply.json["seen_keys"]} if self.api == "rest" else
+                 set(re.findall(r"has seen the key ([\w-]+)", reply.text)))
+        expect_equal("the keys that a leaver has seen", named & {key[6:] for key in KEYS},
+                     self.seen)
 
 
 class EndUser(Step):

@@ -253,6 +253,9 @@ static void write_seen_keys(struct jsonw *w, const struct project_view *view,
         jsonw_object(w);
         jsonw_put_text(w, "name", k->name);
         write_role(w, &k->role);
+        struct account a;
+        if (account_read(kv_value(k->account), arena, &a) == ERR_OK)
+            write_binding(w, account_bound_key(&a));
         jsonw_put_texts(w, "seen_by", leavers.items, leavers.n);
         jsonw_object_end(w);
     }

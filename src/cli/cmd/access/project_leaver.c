@@ -10,10 +10,22 @@ const struct cli_option opt_rotate_keys = {
             "new ones"
 };
 
+static bool has_secret(const json_t *key)
+{
+    return !json_object_get(key, "subject");
+}
+
 static void warn_of_key(const struct options *o, const json_t *key)
 {
     const json_t *first = json_array_get(json_object_get(key, "seen_by"), 0);
     const char *name = jsonr_get_string(key, "name");
+    if (!has_secret(key)) {
+        cli_error(EXIT_DONE,
+                  "warning: %s has bound the key %s; if that person controls its subject, run "
+                  "confman project key remove %s %s",
+                  terminal_escape_single_line(json_string_value(first)), name, o->args[2], name);
+        return;
+    }
     cli_error(EXIT_DONE,
               "warning: %s has seen the key %s, which still works; an owner replaces it with "
               "confman project key rotate %s %s",
@@ -44,11 +56,16 @@ static int rotate(const struct options *o, json_t *key, struct arena *arena)
 /* A rotation stops the programs that use the key, so --yes does not imply it. */
 static bool wants_rotation(const struct options *o, const json_t *keys)
 {
-    if (option_flag(o, "rotate-keys"))
+    bool told = option_flag(o, "rotate-keys"), any = false;
+    for (size_t i = 0; i < json_array_size(keys); i++) {
+        const json_t *key = json_array_get(keys, i);
+        any |= has_secret(key);
+        if (!told || !has_secret(key))
+            warn_of_key(o, key);
+    }
+    if (told)
         return true;
-    for (size_t i = 0; i < json_array_size(keys); i++)
-        warn_of_key(o, json_array_get(keys, i));
-    return json_array_size(keys) && cli_needs_confirmation(o) &&
+    return any && cli_needs_confirmation(o) &&
            cli_ask(option_number(o, "grace")
                        ? "Rotate them now? The old ones work until --grace has passed."
                        : "Rotate them now? Programs that use the old ones are refused at once.");
@@ -72,10 +89,11 @@ int cli_change_member(const struct options *o, struct arena *arena)
     bool rotates = wants_rotation(o, keys);
     json_array_foreach(keys, i, key)
     {
-        if (rotates && status == EXIT_DONE)
-            status = rotate(o, key, arena);
-        if (status != EXIT_DONE)
+        int result = rotates && has_secret(key) ? rotate(o, key, arena) : EXIT_DONE;
+        if (result != EXIT_DONE) {
             warn_of_key(o, key);
+            status = result;
+        }
     }
     if (o->json) {
         door_print(answer, false);

@@ -144,7 +144,8 @@ static void print_draft(const json_t *d)
     }
     json_array_foreach(conflicts, i, r)
     {
-        printf("conflict: %s%s", text_in(r, "environment"), text_in(r, "environment")[0] ? "/" : "");
+        printf("conflict: %s%s", text_in(r, "environment"),
+               text_in(r, "environment")[0] ? "/" : "");
         printf("%s was changed since\n", text_in(r, "key"));
     }
     cli_print_changes(d);

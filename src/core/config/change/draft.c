@@ -80,7 +80,8 @@ struct span draft_version_mark(const struct kv_version *v, char out[2 * NUMBER_T
 {
     struct secret s;
     /* A rotation of the namespace's key rewrites a secret's record, but changes no secret. */
-    if (!v || !span_starts(kv_key(v), SPAN(SECRET_ROOT)) || secret_read(kv_value(v), &s) != ERR_OK) {
+    if (!v || !span_starts(kv_key(v), SPAN(SECRET_ROOT)) ||
+        secret_read(kv_value(v), &s) != ERR_OK) {
         s.current = v ? kv_get_cumulative_version_number(v) : 0;
         s.updated_ms = v ? kv_updated_ms(v) : 0;
     }

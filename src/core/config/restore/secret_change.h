@@ -1,7 +1,7 @@
 /* secret_change: the writes of secrets in a change set, which a transaction lists or a rollback
  * plans. The node seals each one (config_callbacks.seal_secret), which makes it an ordinary put of
- * the secret's record. A rollout stores and shows its values, so it takes no secret. For drafts, see
- * secret_draft.h. */
+ * the secret's record. A rollout stores and shows its values, so it takes no secret. For
+ * drafts, see secret_draft.h. */
 #pragma once
 #include "core/config/config.h"
 #include "core/secret/secret.h"

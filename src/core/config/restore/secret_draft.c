@@ -49,9 +49,9 @@ const struct project_environment *secret_find_environment(const struct kv *kv, s
     struct span folder = span_cut(&path, '/');
     if (!project_load(kv, name_space, arena, p))
         return NULL;
-    struct span own = ARENA_JOIN(arena, name_space, SPAN("."), folder);
-    return project_scope_find(project_scope(kv, p, arena),
-                              project_has(p->environments, folder) ? folder : own);
+    struct project_environment *e = ARENA_NEW(arena, struct project_environment);
+    struct span name = project_folder_environment(kv, p, folder, arena);
+    return name.len && project_find_environment(kv, p, name, arena, e) ? e : NULL;
 }
 
 bool secret_draft_member_may(const struct config_callbacks *world, struct span user,
