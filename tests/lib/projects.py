@@ -1,4 +1,5 @@
 """Projects with a member of each role and their keys, on a server with authentication."""
+import os
 import unittest
 
 from lib.http_client import RestClient
@@ -56,6 +57,7 @@ class Team:
 class ProjectTest(unittest.TestCase):
     """The tests of a class share a server with a seal key, `root`, and the team `shop`."""
     args: tuple[str, ...] = ()
+    is_audited = False
     node: Node
     root: RestClient
     shop: Team
@@ -63,6 +65,8 @@ class ProjectTest(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.node = sealed_node(args=("--bcrypt-cost", "4", "--auth-token-ttl", "3600", *cls.args))
+        if cls.is_audited:
+            cls.node.args += ["--audit-log", os.path.join(cls.node.folder, "audit.log")]
         cls.node.__enter__()
         cls.addClassCleanup(cls.node.close)
         cls.root = enable_auth(cls.node)

@@ -8,6 +8,7 @@ can-i and who-can must agree with what happened. `pytest -s` prints the number o
 import collections
 import contextlib
 import json
+import os
 import re
 import unittest
 import urllib.parse
@@ -36,6 +37,7 @@ ENDS_IN_AN_ERROR = Selection(rest="ROLLOUT:POST ROTATION", consul="AGENT_HEALTH_
                              flagd=".*/Resolve(String|Float|Int|Object)")
 # Only sinks read this feed, and a sink has its own list of environments.
 IGNORES_THE_KEY = Selection(rest="SINK_FEED")
+LISTS_DRAFTS = Selection(rest="DRAFTS:GET", mcp="list_drafts")
 
 # can-i's verb for each kind and verb of the model that it can be asked about.
 CAN_I_VERBS = {
@@ -76,12 +78,20 @@ def was_allowed(action: Action, place: Place, answer: Answer) -> bool:
     return answer.verdict == SERVED and not (is_error(answer) and RULE_REFUSES.search(answer.text))
 
 
+def may_know_name(one: routes.Row, caller: str, kind: str, place: Place) -> bool:
+    """The audit log has all names of the project, and its history and drafts those of secrets."""
+    if one.route == "AUDIT" or (one.route, kind) == ("TIMELINE", "secret"):
+        return may(caller, "audit", "project", place)
+    return kind == "secret" and one in LISTS_DRAFTS and may(caller, "read", "review", place)
+
+
 def leaks(action: Action, caller: str, words: dict, answer: Answer) -> list[str]:
     """What the answer has that the caller may not read, and did not name in its request."""
     one = action.row
     named = words["t"] if callable(one.body) or re.search("{[tk]}", repr(one[:5])) else ""
     found = [mark for mark, (kind, place) in marks_in(answer.text).items()
              if mark not in named and not may(caller, "read", kind, place) and not (
+                 mark.startswith("name-") and may_know_name(one, caller, kind, place)) and not (
                  # A project's record lists the names of its services.
                  re.fullmatch("name-.*-service", mark) and may(caller, "read", "project", place))]
     # The services outside the projects are in the namespace of the reviewed environment.
@@ -95,7 +105,8 @@ def leaks(action: Action, caller: str, words: dict, answer: Answer) -> list[str]
 @pytest.mark.check
 class Matrix(RowSender, unittest.TestCase):
     def setUp(self) -> None:
-        node = sealed_node(args=("--auth-token-ttl", "3600", "--audit-log", "audit.log"))
+        node = sealed_node(args=("--auth-token-ttl", "3600"))
+        node.args += ["--audit-log", os.path.join(node.folder, "audit.log")]
         add_listeners(node)
         self.enterContext(node)
         self.client = self.enterContext(contextlib.closing(Client(node, {})))

@@ -109,7 +109,7 @@ class Leavers(ProjectTest):
 
 
 class Auditors(ProjectTest):
-    args = ("--audit-log", "audit.log")
+    is_audited = True
 
     @classmethod
     def setUpClass(cls):

@@ -13,7 +13,7 @@ NUMBERS = itertools.count()
 
 
 class SecretDrafts(ProjectTest):
-    args = ("--audit-log", "audit.log")
+    is_audited = True
 
     def setUp(self):
         self.name = "s%d" % next(NUMBERS)

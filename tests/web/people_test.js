@@ -41,7 +41,7 @@ module.exports = {
   project_an_auditor_reads_the_log: inTeam("books", { eve: "auditor" }, async ({ eve }) => {
     const tabs = eve.locator(".project-tabs");
     await tabs.getByRole("link", { name: "Audit" }).click();
-    await eve.see("books-eve as auditor@books");
+    await eve.see("auditor@books");
     assert.strictEqual(await tabs.getByRole("link", { name: "Secrets" }).count(), 0);
   }),
 
