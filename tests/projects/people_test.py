@@ -129,7 +129,7 @@ class Auditors(ProjectTest):
         records = self.eve.get("audit?project=shop&limit=1000")["items"]
         self.assertEqual(records, self.shop.rest["owner"].get("audit?project=shop&limit=1000")[
             "items"])
-        self.assertLessEqual({"secret.read", "draft.publish", "project_member.set"},
+        self.assertLessEqual({"secret.read", "draft.publish", "role.grant"},
                              {record["action"] for record in records})
         self.assertNotIn("shop-2", json.dumps(records))
         for query in "", "?project=shop-2", "?project=shop&project=shop-2":
