@@ -196,8 +196,6 @@ bool credentials_are_basic(struct span token);
  * for force=true. */
 const char *cli_name_options(const struct options *o, const char *text, struct arena *arena);
 
-/* ---- token_source.c ---- */
-
 /* These set o->token to the token in a file, or to the output of a shell command. They print an
  * error and return EXIT_USAGE on failure. */
 int credentials_use_token_file(struct options *o, const char *path);

@@ -274,71 +274,7 @@ void login_on_password_checked(struct call *call, struct span user, enum err e, 
     call->caller.ops->known(call);
 }
 
-/* ---- request headers ---- */
-
-static bool cut_scheme(struct span *value, const char *scheme)
-{
-    size_t len = strlen(scheme);
-    if (value->len <= len || value->data[len] != ' ' ||
-        !http_is_word(span_of(value->data, len), scheme))
-        return false;
-    *value = http_trim(span_from(*value, len + 1));
-    return true;
-}
-
-/* Finds a cookie in one header of the form "name=value; name=value". */
-static bool cookie_in(struct span list, struct span name, struct span *said)
-{
-    while (list.len) {
-        struct span one = http_trim(span_cut(&list, ';'));
-        if (!span_starts(one, name))
-            continue;
-        *said = span_from(one, name.len);
-        return said->len > 0;
-    }
-    return false;
-}
-
-/* HTTP/2 may send a separate header for each cookie (RFC 9113 8.2.3). */
-bool login_find_cookie(const struct http_request *head, const char *name, struct span *value)
-{
-    for (size_t i = 0; i < head->header_count; i++)
-        if (span_is(head->headers[i].name, "cookie") &&
-            cookie_in(head->headers[i].value, span_text(name), value))
-            return true;
-    return false;
-}
-
-/* Finds the web UI's session cookie. It is accepted only on requests that the web UI itself makes,
- * which are never form submissions. */
-static bool find_cookie(const struct call *call, const struct http_request *head, struct span *said)
-{
-    struct span cookie;
-    if (call->method || !login_find_cookie(head, REST_SESSION_COOKIE "=", &cookie) ||
-        !gateway_same_place(head, call->from->tls) || http_body_needs_no_cors_preflight(head))
-        return false;
-    *said = cookie;
-    return true;
-}
-
-/* Finds the request's credential. As in etcd's metadata, it is in "token", or in "authorization"
- * with or without "Bearer". */
-static bool find_credential(const struct call *call, const struct http_request *head,
-                            struct span *said, bool *basic)
-{
-    *basic = false;
-    if (call->method && http_header_find(head, "token", said))
-        return true;
-    if (call_vault(call) && http_header_find(head, "x-vault-token", said))
-        return true;
-    if (!http_header_find(head, "authorization", said))
-        return (http_is_ofrep_path(head->path) && http_header_find(head, "x-api-key", said)) ||
-               find_cookie(call, head, said);
-    *basic = (!call->method || call_gateway(call)) && cut_scheme(said, "basic");
-    if (!*basic)
-        cut_scheme(said, "bearer");
-    return true;
-}
+/* ---- the kinds of credentials ---- */
 
 /* Rejects a Vault token or OIDC session that has ended. If a renewal may be missing from this
  * member's state, the member catches up first, and is unavailable if it cannot. Vault's API needs
@@ -513,7 +449,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     if (!enabled && is_unary_etcd_call(call) && !look)
         return;
     note_session_request(call, head);
-    if (!find_credential(call, head, &said, &c->basic)) {
+    if (!login_find_credential(call, head, &said, &c->basic)) {
         if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
@@ -539,7 +475,7 @@ void login_identify_refused_caller(struct call *call)
         return;
     bool found = http_header_find(head, "x-vault-token", &said) ||
                  http_header_find(head, "x-consul-token", &said) ||
-                 find_credential(call, head, &said, &c->basic);
+                 login_find_credential(call, head, &said, &c->basic);
     /* Verifying an OIDC token can require a wait for its issuer or for a role update. */
     if (found && !c->basic && !oidc_token_looks_like_jwt(call->node, said))
         c->err = authenticate(call, said, false);
@@ -772,7 +708,7 @@ const char *login_why_logout_keeps_credential(struct call *call)
 {
     struct span said;
     bool basic;
-    if (!find_credential(call, &call->http, &said, &basic) || basic)
+    if (!login_find_credential(call, &call->http, &said, &basic) || basic)
         return NULL;
     if (account_token_has_key_prefix(said))
         return "a logout does not revoke the key of a service account: use "
@@ -796,7 +732,7 @@ bool login_request_has_token(struct call *call)
 {
     struct span token;
     bool basic;
-    return find_credential(call, &call->http, &token, &basic) && !basic;
+    return login_find_credential(call, &call->http, &token, &basic) && !basic;
 }
 
 bool login_revoke_callers_token(struct call *call)
@@ -809,7 +745,7 @@ bool login_revoke_callers_token(struct call *call)
         call->caller.ops->end(call, ERR_OIDC_AWAY);
         return true;
     }
-    if (!find_credential(call, &call->http, &said, &basic) || basic ||
+    if (!login_find_credential(call, &call->http, &said, &basic) || basic ||
         (!verified && !may_still_be_in_use(call, said)))
         return false;
     /* Anyone can make up such tokens, so they get only a small share of the records. */

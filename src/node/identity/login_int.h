@@ -191,6 +191,9 @@ bool login_authenticate_from_conn_cache(struct call *call, struct span credentia
 void login_cache_credential_on_conn(struct call *call, struct span credential, int64_t until_ms);
 void login_hash_credential(struct node *n, struct span credential, uint8_t out[TOKEN_HASH]);
 
+/* Finds the request's token, or with *basic its encoded user and password. */
+bool login_find_credential(const struct call *call, const struct http_request *head,
+                           struct span *said, bool *basic);
 /* Finds a cookie in any of the headers. name includes the equals sign ("x="). */
 bool login_find_cookie(const struct http_request *head, const char *name, struct span *value);
 /* Resumes the call after an OIDC code exchange, authenticating it with the issuer's token. token is

@@ -2,7 +2,6 @@
  * names and audiences. An issuer is stored only after this member has got its keys. */
 #include "api/rest/access/issuer.h"
 #include "base/format.h"
-#include "core/keys/keys.h"
 #include "core/txn/txn.h"
 #include "node/identity/issuer/issuer.h"
 #include "node/rest/rest_int.h"
@@ -85,7 +84,8 @@ static enum err put(struct issuer_call *c, struct txn *t, struct span key)
                                  SPAN_ARG(wanted->name), why));
     buf_open(&value, call->arena.alloc);
     issuer_write(wanted, &value);
-    txn_require_no_put_in_prefix(t, call->node->machine.kv, keys_prefix(KEYS_ISSUER));
+    txn_require_no_put_in_prefix(t, call->node->machine.kv,
+                                 issuer_store_key(SPAN(""), &call->arena));
     txn_put(t, key, &value);
     return ERR_OK;
 }
@@ -149,8 +149,8 @@ void issuers_handle_rest(struct call *call)
     struct issuer_call *c = ARENA_NEW(&call->arena, struct issuer_call);
     bool writes = call->rest->route == ROUTE_ISSUER;
     bool strict = writes || call_consistency_needs_read_index(call);
-    c->resource =
-        call_acl_resource_for_key(writes ? CALL_ADMIN : CALL_USER, keys_prefix(KEYS_ISSUER));
+    c->resource = call_acl_resource_for_key(writes ? CALL_ADMIN : CALL_USER,
+                                            issuer_store_key(SPAN(""), &call->arena));
     c->request = (struct call_request){ .ops = &ops,
                                         .context = c,
                                         .resources = &c->resource,
