@@ -80,8 +80,8 @@ def outage_after_a_secret_has_changed(app: Application) -> None:
     team.start(**team.offline()).expect("config", password="hunter3")
     app.call("DELETE", team.secret_path + "&force=true")
     team.await_members()
-    for variables in {}, team.offline():
-        assert team.start(**variables).expect("config", timeout=2)["password"] == ""
+    team.start().expect("config", timeout=2, password="")
+    team.start(**team.offline()).expect("config", timeout=2, password="")
 
 
 @sdk_scenario
