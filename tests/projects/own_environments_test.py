@@ -140,7 +140,7 @@ class OwnEnvironmentTest(ProjectTest):
         self.assertEqual(self.inside("viewer").get(
             "config/%s/x?environment=hotfix" % self.name)["value"], 1)
         self.add("developer", "pr-1", ttl_s=60)
-        self.rest["developer"].expect(400, "POST", "drafts", dict(changes=[dict(
+        self.rest["developer"].expect(422, "POST", "drafts", dict(changes=[dict(
             key=self.name + "/y", environment="prod",
             value="${%s.pr-1:%s/workers}" % (self.name, self.name))]))
         self.root.expect(409, "PUT", "environments/prod", dict(parent=self.name + ".pr-1"))
@@ -224,6 +224,13 @@ class OwnEnvironmentTest(ProjectTest):
                                                          environment="pr-1"))
         developer.post("promote", {"from": "pr-1", "to": "dev", "configs": [key]})
         self.assertEqual(self.rest["dev"].get("document")["workers"], 7)
+
+    def test_export_leaves_previews_out(self):
+        self.add("developer", "pr-1", ttl_s=3600)
+        self.rest["ci"].set_config(self.name + "/workers", 1, "pr-1")
+        self.assertNotIn("pr-1", self.rest["ci"].expect(200, "GET", "state").text)
+        self.assertIn("pr-1/%s/workers" % self.name,
+                      self.rest["ci"].expect(200, "GET", "state?environment=pr-1").text)
 
     def test_service_lookups(self):
         self.add("developer", "pr-1", ttl_s=3600)

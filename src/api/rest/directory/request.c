@@ -185,6 +185,18 @@ void directory_check_bounds(struct directory *d, const struct managed_object *x)
                        SPAN_ARG(d->project), SPAN_ARG(environment), SPAN_ARG(d->project));
 }
 
+/* Previews come and go, so an export or a "*" takes only those that it names. */
+static bool is_unnamed_preview(struct directory *d, const struct managed_object *bound,
+                               struct object_selector s)
+{
+    struct span environment;
+    struct own_environment e;
+    (void)directory_split_name(bound->kind, bound->name, &environment);
+    return s.name.len <= environment.len &&
+           own_environment_load(d->kv, environment, &d->scratch, &e) &&
+           own_environment_is_preview(&e);
+}
+
 /* Owns the part of an entry that is inside the project, if there is one. */
 static void own_within_bounds(struct directory *d, struct object_selector s)
 {
@@ -193,7 +205,8 @@ static void own_within_bounds(struct directory *d, struct object_selector s)
         own(d, s);
     for (const struct managed_object *x = d->bounds.items; x && x < d->bounds.items + d->bounds.n;
          x++) {
-        if (!s.is_prefix || x->kind != s.kind || !span_starts(x->name, s.name))
+        if (!s.is_prefix || x->kind != s.kind || !span_starts(x->name, s.name) ||
+            is_unnamed_preview(d, x, s))
             continue;
         own(d, (struct object_selector){ x->kind, x->name, true });
         overlaps = true;
