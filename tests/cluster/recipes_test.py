@@ -15,12 +15,16 @@ import subprocess
 import time
 import unittest
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
+import jwt
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from lib import manual
 from lib.hosts import Host, Network
 from lib.isolated import isolated
+from lib.issuer import jwk_of
 from lib.node import ROOT, confman_only, wait_until
 
 pytestmark = pytest.mark.cluster
@@ -96,8 +100,9 @@ class Recipes(unittest.TestCase):
     def test_by_the_manual(self) -> None:
         self.set_up()
         for step in (self.configs, self.documents, self.programs, self.sinks, self.services,
-                     self.agent, self.contexts, self.project, self.servers, self.as_vault,
-                     self.shares, self.from_consul, self.from_etcd, self.repairs, self.by_hand):
+                     self.agent, self.contexts, self.project, self.two_teams, self.servers,
+                     self.as_vault, self.shares, self.from_consul, self.from_etcd, self.repairs,
+                     self.by_hand):
             step()
         self.assertEqual(self.not_run, set())
 
@@ -298,6 +303,55 @@ class Recipes(unittest.TestCase):
              "confman config set store/a saved -e prod; confman snapshot save backup.snap\n"
              "confman config set store/a mistaken -e prod")
         self.assertIn("saved", self.follow("operate/backup", "project rollback", {"shop": "store"}))
+
+    def two_teams(self) -> None:
+        """The other steps have a project or configs called shop, so here it is called mall."""
+        page, names = "start/two-teams", {r"\bshop\b": "mall"}
+        key = ed25519.Ed25519PrivateKey.generate()
+        write(self.one, "keys.json", json.dumps(dict(keys=[jwk_of("one", key)])))
+        write(self.one, "job.token", jwt.encode(
+            dict(iss="https://token.actions.githubusercontent.com", aud="confman/mall",
+                 sub="repo:acme/mall:pull_request", exp=int(time.time()) + 600),
+            key, "EdDSA", headers=dict(kid="one")))
+        bash(self.one, "for user in ann bob cyd dan eve fay; do\n"
+             "echo pw | confman user add $user --new-password-file -; done")
+
+        def person(name: str) -> dict[str, str]:
+            return dict(CONFMAN_USER=name + ":pw",
+                        CONFMAN_PROJECT="billing" if name == "dan" else "mall")
+
+        def types(name: str, word: str) -> str:
+            return self.follow(page, word, names, **person(name))
+
+        def workers() -> str:
+            return bash(self.one, "confman config get workers -e prod", **person("bob")).strip()
+        self.follow(page, "issuer add", names | {r"content\.com": r"\g<0> --keys-file keys.json"})
+        types("ann", "add bob")
+        types("dan", "project share")
+        types("bob", "signing-key")
+        self.assertRegex(self.follow(page, "pr-412", names, CONFMAN_TOKEN_FILE="job.token",
+                                     CONFMAN_PROJECT="mall"), r"\nEUR\n[0-9a-f]{32}\n")
+        for host in self.members[1:]:
+            write(host, "prod.key", (self.one.home / "prod.key").read_text())
+        cron = self.block(page, "nightly")
+        with ThreadPoolExecutor(3) as pool:
+            printed = "".join(pool.map(lambda host: bash(host, cron), self.members))
+        self.assertEqual(printed.count("backing up"), 1)
+        for value in (8, 0):
+            bash(self.one, "confman config set workers %d -e prod --draft" % value, **person("bob"))
+            bash(self.one, "id=$(confman draft list --state open | cut -f1)\n"
+                 "confman draft approve $id; confman draft publish $id", **person("fay"))
+        self.assertEqual(workers(), "0")
+        types("cyd", "--emergency")
+        self.assertEqual(workers(), "8")
+        self.assertIn("checkout is down", types("fay", "unreviewed"))
+        self.assertEqual(bash(self.one, "confman draft list --state unreviewed", **person("fay")),
+                         "")
+        types("fay", "add eve")
+        self.assertIn("checkout is down", types("eve", "who-can"))
+        self.assertIn("cmk_mall--prod", types("fay", "remove ann"))
+        self.assertNotEqual(self.one.run("confman config get workers", None,
+                                         CONFMAN_TOKEN_FILE="prod.key").returncode, 0)
 
     def servers(self) -> None:
         for page, word in (("operate/operations", "--listen"), ("operate/clusters", "--heartbeat"),
