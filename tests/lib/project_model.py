@@ -48,7 +48,9 @@ ON_CONFIGS = dict(
 TABLE = dict(
     config=ON_CONFIGS, flag=ON_CONFIGS, raw=ON_CONFIGS,
     secret=dict(read=(WRITERS + " app", REVIEWERS + " app"), write=(WRITERS, REVIEWERS),
-                propose=(WRITERS + " ci",) * 2, find_mount=(" ".join((WRITERS, *APPS)),) * 2),
+                propose=(WRITERS + " ci",) * 2,
+                # The CI key has the secrets of the previews that the writes leave.
+                find_mount=(" ".join((WRITERS, "ci", *APPS)),) * 2),
     service=dict(read=(READERS + " app",) * 2, write=(WRITERS + " app", REVIEWERS + " app")),
     lock=dict(read=(READERS + " ci app",) * 2, write=(WRITERS + " ci app", REVIEWERS + " app")),
     review=dict(read=(READERS + " ci",) * 2),   # the project's guard and schemas

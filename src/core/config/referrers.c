@@ -312,8 +312,8 @@ static void match_secret(void *context, const struct reference *r)
 }
 
 /* True if the environment `reader` gets the config `name` from `ancestor`. */
-static bool inherits_after_write(const struct secret_referrers *s, struct span reader, struct span ancestor,
-                                 struct span name, struct arena *arena)
+static bool inherits_after_write(const struct secret_referrers *s, struct span reader,
+                                 struct span ancestor, struct span name, struct arena *arena)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     struct typed_value any;

@@ -39,7 +39,8 @@ static void refuse(struct can_i_evaluation *x, enum err e, const struct span *na
 
 static void add_note(struct can_i_evaluation *x, const char *note)
 {
-    x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
+    if (!strstr(x->result.reason, note))
+        x->result.reason = arena_format(x->arena, "%s%s", x->result.reason, note);
 }
 
 static const struct config_callbacks *callbacks_of_user(const struct can_i_evaluation *x)

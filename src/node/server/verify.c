@@ -248,7 +248,9 @@ static int copy_input(const struct backup_input *in, const char *target)
 static int print_project(struct command *c, char **words)
 {
     struct node *n = c->node;
-    struct project_rollback r = { span_text(words[0]), span_text(words[1]), .secrets = *words[2] };
+    struct project_rollback r = { .name = span_text(words[0]),
+                                  .environment = span_text(words[1]),
+                                  .secrets = *words[2] };
     struct change_set set = { .project = &r, .has_time = strcmp(words[3], "time") == 0 };
     struct span target = span_text(words[4]);
     char why[STORAGE_WHY_MAX];

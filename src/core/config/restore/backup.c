@@ -84,7 +84,9 @@ static void write_ring(struct extraction *x, const char *name, struct span key)
 const char *project_backup_write(struct jsonw *w, struct change_set *c, const struct kv *kv,
                                  struct arena *arena)
 {
-    const struct project_rollback *r = c->project;
+    struct project_rollback *r = c->project;
+    r->environment = own_environment_resolve(kv, r->name, SPAN_NONE, r->environment, arena);
+    r->folder = own_environment_shorten(kv, r->name, r->environment);
     struct extraction x = { w, c, kv, arena, 0 };
     struct environment_names all =
         environment_add_own(kv, environment_list(kv, arena), r->name, arena);
