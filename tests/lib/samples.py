@@ -33,6 +33,7 @@ def requests():
     yield "PUT", "projects/store", dict(environments=["prod"])
     yield "POST", "projects/store/members", dict(user="ann", role="viewer")
     yield "POST", "projects/store/keys", dict(role="ci")
+    yield "PUT", "projects/ledger", dict(environments=["prod"])
     yield "PUT", "config/store/currency?environment=prod", dict(value="EUR")
     yield "POST", "mesh/init", {}
     for i, name in enumerate(NAMES, 1):
