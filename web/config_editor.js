@@ -282,7 +282,7 @@ export function configDrawer(view, grid, key, environment) {
           ? "not set"
           : source === environment
             ? `version ${current.version}`
-            : `inherited from ${source}`),
+            : `inherited from ${shortEnvironment(source)}`),
       close: () => view.set({ key: "", tab: "" }),
       body: [
         meshFaults(key, environment),

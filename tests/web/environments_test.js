@@ -67,7 +67,7 @@ module.exports = {
     await card(page).getByRole("link", { name: "pr-412" }).click();
     await named;
     await page.getByRole("columnheader", { name: "pr-412", exact: true }).waitFor();
-    await cell(page, "limits/daily", 1).click();
+    await cell(page, "limits/daily", 2).click();
     await page.see("in pr-412, ");
     assert.doesNotMatch(await page.locator("body").innerText(), /checkout\.pr-412/);
 
