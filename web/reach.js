@@ -24,7 +24,8 @@ import { shortEnvironment } from "./scope.js";
 /** @param {string} [name] */
 function nameGuard(name) {
   if (name?.startsWith("project:")) return `the review of project ${name.slice("project:".length)}`;
-  return name === undefined ? "a guard" : name ? `the guard “${name}”` : "the guard of all keys";
+  if (name === undefined) return "a guard";
+  return name ? `the guard “${name}”` : "the guard of all keys";
 }
 
 /** @param {Guard} guard */

@@ -73,8 +73,9 @@ CONFMAN_API const char *confman_version(void);
 /* Begin with CONFMAN_OPTIONS, then set what is wanted. NULL and 0 take the value of the variable
  * that the SDKs read, or else the default: CONFMAN_ENDPOINT, CONFMAN_CACERT, CONFMAN_CERT,
  * CONFMAN_KEY, CONFMAN_TIMEOUT, CONFMAN_INSECURE_SKIP_TLS_VERIFY, CONFMAN_CLIENT, CONFMAN_INSTANCE,
- * CONFMAN_STRICT_READS, CONFMAN_PROJECT and CONFMAN_ENVIRONMENT. Without a user, token or token_file, the credentials come from
- * CONFMAN_TOKEN, CONFMAN_TOKEN_FILE, or CONFMAN_USER and CONFMAN_PASSWORD_FILE. */
+ * CONFMAN_STRICT_READS, CONFMAN_PROJECT and CONFMAN_ENVIRONMENT. Without a user, token or
+ * token_file, the credentials come from CONFMAN_TOKEN, CONFMAN_TOKEN_FILE, or CONFMAN_USER and
+ * CONFMAN_PASSWORD_FILE. */
 struct confman_options {
     size_t size; /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
     /* Endpoints behind a ";", such as another region's, are used while none before it answers. */

@@ -170,6 +170,17 @@ static char *copy_text(const char *text)
     return copy;
 }
 
+static bool take_project(struct opening *p)
+{
+    struct confman *c = p->c;
+    c->environment = copy_text(p->o->environment);
+    c->project = copy_text(p->o->project && p->o->project[0] ? p->o->project : NULL);
+    if (c->project && (!is_token(c->project) || (c->environment && !is_token(c->environment))))
+        error_set(p->error, CONFMAN_INVALID,
+                  "the name of the project or environment has characters that no name has");
+    return p->error->code == CONFMAN_OK;
+}
+
 static enum confman_code take_variables(struct opening *p)
 {
     if (p->o->ignore_variables)
@@ -231,14 +242,7 @@ static void do_open(void *context)
     c->next_copy = 1;
     c->stay = o->stay;
     c->strict = o->strict_reads;
-    c->environment = copy_text(o->environment);
-    c->project = copy_text(o->project && o->project[0] ? o->project : NULL);
-    if (c->project && (!is_token(c->project) || (c->environment && !is_token(c->environment)))) {
-        error_set(p->error, CONFMAN_INVALID,
-                  "the name of the project or environment has characters that no name has");
-        return;
-    }
-    if (!take_names(p) || take_credentials(p) != CONFMAN_OK)
+    if (!take_project(p) || !take_names(p) || take_credentials(p) != CONFMAN_OK)
         return;
     if (take_endpoints(p, o->endpoints ? o->endpoints : "127.0.0.1:2379") != CONFMAN_OK ||
         take_tls(p) != CONFMAN_OK)

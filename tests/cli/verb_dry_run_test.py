@@ -33,7 +33,7 @@ DESTROY = {"database rotate", "database delete", "database resume", "rotation co
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish", "project delete", "project key rotate", "project key remove",
-           "project unshare",
+           "project unshare", "environment remove", "issuer remove",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
            "region failover", "region recover", "project rollback",
            "secret import", "txn", "auth disable", "snapshot save", "ca export", "promote"}

@@ -12,7 +12,7 @@ import sys
 
 from lib.projects import enable_auth
 from lib.seal import sealed_node
-from projects import bearer, cpu_ms, cpu_ms_each, send
+from projects import bearer, cpu_ms, cpu_ms_each, send  # type: ignore[attr-defined]
 
 SIZES, RATIO_MAX, ADDED = (1, 30), 2, 30
 PREVIEW = dict(parent="staging", ttl_s=86400)

@@ -13,6 +13,8 @@ PAGE, HEADING = "configs/environments.md", "Give each pull request an environmen
 
 @confman_only
 class Commands(ProjectTest):
+    other: Team
+
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()

@@ -44,6 +44,9 @@ EVERYDAY = (
 
 @confman_only
 class Words(ProjectTest):
+    billing: Team
+    draft: int
+
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()

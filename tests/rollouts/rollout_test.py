@@ -943,7 +943,7 @@ class CommandTest(Base):
         self.node.cli.must("rollout", "resume", self.number)
         self.assertIn("--now", self.node.cli.expect(1, "config", "set", *start[2:]).output)
         self.node.cli.must("config", "set", *start[2:], "--now")
-        self.assertIn("undone",
+        self.assertIn("rolled back",
                       self.node.cli.expect(1, "rollout", "status", self.number, "--wait").output)
         self.assertIn("needs an ID", self.node.cli.expect(2, "rollout", "status", "--wait").output)
 

@@ -264,23 +264,37 @@ static const char *environment_of_variable(void)
     return name && name[0] ? name : NULL;
 }
 
+/* Returns the folder that -e or the variable selects, or NULL. Makes *given, the value of -e, that
+ * folder too. The path may begin with the folder of an own environment. */
+static const char *choose_folder(const struct options *o, const char *path, const char **given,
+                                 struct arena *arena)
+{
+    const char *chosen = *given ? *given : environment_of_variable();
+    if (chosen || strchr(path, '/') || !key_environment(o))
+        chosen = load_own_environments(o, chosen, arena);
+    *given = *given ? chosen : NULL;
+    return chosen;
+}
+
+static bool is_unknown(const json_t *environments, const char *name)
+{
+    return name && environments && !contains(environments, span_text(name));
+}
+
 /* *name is NULL for a verb about the namespace, and "" for the whole folder or namespace. */
 static int expand_secret(struct options *o, const char **name, struct arena *arena)
 {
     const json_t *all = json_object_get(o->project_record, "environments");
     const char *given = option_text_if_declared(o, "environment");
-    const char *chosen = given ? given : environment_of_variable();
-    if (*name && (chosen || strchr(*name, '/') || !key_environment(o)))
-        chosen = load_own_environments(o, chosen, arena);
-    given = given ? chosen : NULL;
-    const char *environment = chosen ? chosen : key_environment(o);
     if (!*name)
         return given ? cli_error(EXIT_USAGE, "secret: the settings of a namespace apply in every "
                                              "environment; name a secret, or leave out -e")
                      : EXIT_DONE;
+    const char *chosen = choose_folder(o, *name, &given, arena);
+    const char *environment = chosen ? chosen : key_environment(o);
     struct span folder = span_of(*name, strcspn(*name, "/"));
     bool is_folder = (*name)[folder.len] == '/' || o->verb->names.or_all;
-    if (given && all && !contains(all, span_text(given)))
+    if (is_unknown(all, given))
         return refuse_environment(o, NULL, given);
     if (is_folder && environment && span_is(folder, environment))
         return EXIT_DONE;
@@ -290,7 +304,7 @@ static int expand_secret(struct options *o, const char **name, struct arena *are
                                  "%s; leave out one of them",
                                  SPAN_ARG(folder), given)
                      : EXIT_DONE;
-    if (chosen && all && !contains(all, span_text(chosen)))
+    if (is_unknown(all, chosen))
         return refuse_environment(o, NULL, chosen);
     if (!environment)
         return **name ? refuse_environment(o, "secrets", NULL) : EXIT_DONE;
