@@ -69,6 +69,9 @@ CASES = {
        for verb, rest in (("project member add", " team ann --as viewer"),
                           ("project member remove", " team ann"), ("user grant-role", " ann r"),
                           ("user revoke-role", " ann r"))},
+    ("environment add", "parent"): ("environment add qa --project team", None),
+    **{("environment remove", option): ("environment remove child", None)
+       for option in ("confirm", "now")},
     ("environment add", "personal"): ("environment add --parent child --project team", None),
     ("auth can-i", "namespace"): ("auth can-i ann write k", None),
     **{("role " + verb, option): ("role %s r --verbs write" % verb, None)

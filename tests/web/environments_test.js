@@ -73,7 +73,7 @@ module.exports = {
 
     await page.visit(CHECKOUT);
     await page.hit("Remove the environment pr-412");
-    await page.confirm("Remove");
+    await page.getByRole("dialog").getByRole("button", { name: "Remove", exact: true }).click();
     await becomes(() => listed(page), ["perf"]);
   }),
 
@@ -92,7 +92,7 @@ module.exports = {
     await page.hit("Add");
     await becomes(() => listed(page), ["perf", "qa"]);
     await page.hit("Remove the environment perf");
-    await page.confirm("Remove");
+    await page.getByRole("dialog").getByRole("button", { name: "Remove", exact: true }).click();
     await becomes(() => listed(page), ["qa"]);
   }),
 };
