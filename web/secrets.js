@@ -174,8 +174,9 @@ async function write(namespace, path, version, old, folder, proposes = false) {
 
 /** @param {import("./scope.js").Project} project */
 export async function proposeSecret(project) {
-  const reviewed = project.environments.filter((x) => project.reviewed.includes(x)),
-    folders = reviewed.map((x) => x.replace(`${project.name}.`, "")),
+  const folders = secretFolders(project).filter((x) =>
+      [x, `${project.name}.${x}`].some((name) => project.reviewed.includes(name)),
+    ),
     draft = await write(project.name, "", 0, undefined, select("", folders, folders[0]), true);
   if (draft) location.hash = address("drafts", { project: project.name, id: draft.id });
 }

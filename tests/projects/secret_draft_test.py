@@ -154,6 +154,7 @@ class SecretDrafts(ProjectTest):
 
     def test_an_own_environment_below_a_reviewed_one(self):
         self.cli("owner", "environment", "add", "canary", "--parent", "prod")
+        self.addCleanup(self.root.delete, "projects/shop/environments?name=canary&force=true")
         read = self.developer.post("txn?as=draft", [self.item(path="canary/a")])
         self.assertEqual((read["approvals"]["needed"], read["environment"]), (1, "shop.canary"))
         draft = "drafts/%d" % read["id"]
