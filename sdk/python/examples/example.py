@@ -9,6 +9,6 @@ class Settings(BaseModel):
 
 
 with confman.Client() as client:
-    client.config("app/", Settings, on_change=lambda s: print("timeout", s.timeout, flush=True))
+    client.config(Settings, on_change=lambda s: print("timeout", s.timeout, flush=True))
     signal.signal(signal.SIGTERM, lambda *_: None)  # ends the pause, which closes the client
     signal.pause()

@@ -9,7 +9,8 @@ from unittest import mock
 import confman
 from confman import _options
 from confman._binding import describe, make_binder, nest
-from confman._cache import CacheFile, dump_configs, load_configs
+from confman._cache import ConfigCache, Owner
+from confman._cipher import Cipher
 from pydantic import BaseModel, field_validator
 
 
@@ -73,24 +74,50 @@ class DescribeTest(unittest.TestCase):
 class CacheTest(unittest.TestCase):
     def setUp(self):
         self.path = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "cache")
-        self.cache = CacheFile(self.path, lambda: "prod", "app/")
+        self.cache = ConfigCache(self.path, lambda: Owner("prod"), "app/", None)
+
+    def key_file(self, content, mode=0o600):
+        path = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()), "key")
+        path.write_bytes(content)
+        path.chmod(mode)
+        return path
 
     def test_round_trip_without_secrets(self):
-        self.assertIsNone(self.cache.read(load_configs))
-        self.cache.write(dump_configs(7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"])))
-        self.assertEqual(self.cache.read(load_configs), (7, items({"app/a": 1}), ["app/b"]))
+        self.assertIsNone(self.cache.read_plain())
+        self.cache.write(7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]))
+        self.assertEqual(self.cache.read_plain(), ("", 7, items({"app/a": 1}), ["app/b"]))
         self.assertEqual(os.listdir(self.path.parent), ["cache"])
         with self.assertRaisesRegex(confman.CacheError, "another environment"):
-            CacheFile(self.path, lambda: "test", "app/").read(load_configs)
+            ConfigCache(self.path, lambda: Owner("test"), "app/", None).read_plain()
+
+    def test_secrets_are_encrypted_for_one_owner(self):
+        def cache(key, owner=Owner("default", "app", "k8s web")):
+            return ConfigCache(self.path, lambda: owner, "", Cipher(self.key_file(key)))
+        given, key = items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]), bytes(range(32))
+        cache(key).write(7, given)
+        self.assertFalse(any(b"hunter2" in f.read_bytes() for f in self.path.parent.iterdir()))
+        self.assertEqual(cache(key.hex().encode() + b"\n", Owner("default")).read_encrypted(),
+                         ("app", 7, given, []))
+        for other, said in ((cache(bytes(32)), "another key"),
+                            (cache(key, Owner("default", "pay")), 'the project "app"'),
+                            (cache(key, Owner("default", "", "k8s job")), 'subject "k8s web"')):
+            self.assertRaisesRegex(confman.CacheError, said, other.read_encrypted)
+        self.cache.write(8, given)      # without a key, which must not leave the older secrets
+        self.assertIsNone(cache(key).read_encrypted())
+
+    def test_bad_key_files(self):
+        for path, said in ((self.key_file(b"hunter2"), "32 bytes"), (self.path, "cannot read"),
+                           (self.key_file(bytes(32), 0o604), "chmod 600")):
+            self.assertRaisesRegex(ValueError, said, confman.Client, cache_key_file=path)
 
     def test_checksum(self):
-        self.cache.write(dump_configs(7, items({"app/a": "right"})))
+        self.cache.write(7, items({"app/a": "right"}))
         good = self.path.read_text()
         self.path.write_text(good.replace("right", "wrong"))
         with self.assertRaisesRegex(confman.CacheError, "is damaged"):
-            self.cache.read(load_configs)
+            self.cache.read_plain()
         self.path.write_text("{" + good.partition(",")[2])     # the form of earlier releases
-        self.assertEqual(self.cache.read(load_configs), (7, items({"app/a": "right"}), []))
+        self.assertEqual(self.cache.read_plain(), ("", 7, items({"app/a": "right"}), []))
 
     def test_damaged(self):
         head = '{"format": 1, "environment": "prod", "prefix": "app/", "revision": 1, "configs": '
@@ -98,7 +125,7 @@ class CacheTest(unittest.TestCase):
                      head + '[{"key": "other", "value": 1}]}'):
             self.path.write_text(text)
             with self.assertRaisesRegex(confman.CacheError, f"{self.path} is damaged"):
-                self.cache.read(load_configs)
+                self.cache.read_plain()
 
 
 class OptionsTest(unittest.TestCase):
@@ -115,7 +142,7 @@ class OptionsTest(unittest.TestCase):
         for name, text in (("ENDPOINT", "https://ann:hunter2@a"), ("ENDPOINT", "unix:/run/a"),
                            ("TIMEOUT", "soon"), ("TIMEOUT", "0"), ("LABELS", "zone"),
                            ("LABELS", "a b=c"), ("INSECURE_SKIP_TLS_VERIFY", "no"),
-                           ("USER", "ann"), ("KEY", "key.pem")):
+                           ("PROJECT", "Shop"), ("USER", "ann"), ("KEY", "key.pem")):
             with mock.patch.dict(os.environ, {"CONFMAN_" + name: text}, clear=True):
                 with self.assertRaises(ValueError, msg=name) as caught:
                     confman.Client()

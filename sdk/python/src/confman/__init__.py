@@ -7,12 +7,13 @@ from ._changes import Delete, Entry, Put
 from ._client import AsyncClient, Client
 from ._config import Config
 from ._errors import (AuthError, CacheError, ConfigError, ConflictError, ConfmanError,
-                      OutcomeUnknownError, RestartNeeded, UnavailableError)
+                      LockBusyError, OutcomeUnknownError, RestartNeeded, UnavailableError)
 from ._evaluation import Evaluation
 from ._flags import AsyncFlags, Flags
+from ._locks import AsyncLock, Leader, Lock, Observer
 from ._services import Instance, Registration, Service
 
-__all__ = ["AsyncClient", "AsyncFlags", "AuthError", "CacheError", "Client", "Config",
+__all__ = ["AsyncClient", "AsyncFlags", "AsyncLock", "AuthError", "CacheError", "Client", "Config",
            "ConfigError", "ConflictError", "ConfmanError", "Delete", "Entry", "Evaluation", "Flags",
-           "Instance", "OutcomeUnknownError", "Put", "Registration", "RestartNeeded", "Service",
-           "UnavailableError"]
+           "Instance", "Leader", "Lock", "LockBusyError", "Observer", "OutcomeUnknownError", "Put",
+           "Registration", "RestartNeeded", "Service", "UnavailableError"]

@@ -34,6 +34,11 @@ def normalize_prefix(prefix: str) -> str:
     return prefix if not prefix or prefix.endswith("/") else prefix + "/"
 
 
+def resolve_prefix(prefix: str, project: str) -> str:
+    """Without a prefix, an application has the configs of its project."""
+    return prefix or normalize_prefix(project)
+
+
 def item_value(key: str, item: Item) -> Any:
     if "unresolved" in item:
         raise ConfigError(f"config {key} cannot be resolved: {item['unresolved']}")

@@ -1,4 +1,4 @@
-"""The files with the last known good configs and flags.
+"""The files with the last known good configs, flags and service instances.
 
 Each is replaced atomically, and only its owner can read it. A damaged file is an error only if the
 client has to start from it; the next valid snapshot overwrites it.
@@ -9,10 +9,11 @@ import hashlib
 import json
 import os
 import tempfile
-from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, NamedTuple, TypeVar
 
-from ._binding import Item
+from ._binding import Item, resolve_prefix
+from ._cipher import Cipher
 from ._errors import CacheError
 from ._options import Path
 
@@ -35,25 +36,29 @@ def _parse(data: bytes) -> Any:
     return content
 
 
-class CacheFile:
-    def __init__(self, path: Path, environment: Callable[[], str],
-                 prefix: str | None = None) -> None:
-        """Without a prefix, it is the file of the flags."""
-        self.path = os.path.abspath(path)
-        self._subject = "flags" if prefix is None else "configs"
-        self._environment, self._prefix = environment, prefix
+class Owner(NamedTuple):
+    """Whose file it is. The project and the subject are empty if they are not known."""
+    environment: str
+    project: str = ""
+    subject: str = ""
 
-    def _head(self) -> dict[str, Any]:
-        return {"format": _FORMAT, "environment": self._environment(), "prefix": self._prefix}
+
+class CacheFile:
+    def __init__(self, path: Path, owner: Callable[[], Owner], what: str,
+                 cipher: Cipher | None = None) -> None:
+        self.path = os.path.abspath(path)
+        self._owner, self._what, self._cipher = owner, what, cipher
 
     def write(self, content: Mapping[str, Any]) -> None:
-        rest = json.dumps({**self._head(), **content}).encode()[1:]
+        owner = {name: value for name, value in self._owner()._asdict().items() if value}
+        rest = json.dumps({"format": _FORMAT, "prefix": None, **owner, **content}).encode()[1:]
+        data = self._cipher.encrypt(b"{" + rest) if self._cipher else _checksum_head(rest) + rest
         folder, name = os.path.split(self.path)
         temporary = None
         try:
             descriptor, temporary = tempfile.mkstemp(prefix=name + ".", dir=folder)  # mode 0600
             with open(descriptor, "wb") as file:
-                file.write(_checksum_head(rest) + rest)
+                file.write(data)
                 file.flush()
                 os.fsync(descriptor)
             os.replace(temporary, self.path)
@@ -63,19 +68,38 @@ class CacheFile:
                     os.unlink(temporary)
             raise CacheError(f"cannot write the cache file {self.path}: {e.strerror}") from None
 
+    def remove(self) -> None:
+        try:
+            os.unlink(self.path)
+        except (FileNotFoundError, NotADirectoryError):
+            pass
+        except OSError as e:
+            raise CacheError(f"cannot remove the cache file {self.path}: {e.strerror}") from None
+
+    def mismatch(self) -> CacheError:
+        return CacheError(f"the cache file {self.path} is of another environment, prefix or "
+                          "format; give each its own file")
+
+    def _check_owner(self, content: Mapping[str, Any]) -> None:
+        owner = self._owner()
+        # Earlier releases wrote "default" for an account whose name looks like a project's key.
+        is_old = (content["environment"] == "default" and self._what == "configs"
+                  and owner.environment.startswith("key:") and "project" not in content)
+        if content["format"] != _FORMAT or (content["environment"] != owner.environment
+                                            and not is_old):
+            raise self.mismatch()
+        for name, own in ("project", owner.project), ("subject", owner.subject):
+            if own and content.get(name, own) != own:
+                raise CacheError(f"the cache file {self.path} is not used: it is for the {name} "
+                                 f'"{content[name]}"')
+
     def read(self, convert: Callable[[dict[str, Any]], T]) -> T | None:
         """Returns None if there is no file. An exception in `convert` means that it is damaged."""
         try:
             with open(self.path, "rb") as file:
-                content = _parse(file.read())
-            head = self._head()
-            # Earlier releases wrote "default" for an account whose name looks like a project's key.
-            if (content["environment"] == "default" and self._prefix is not None
-                    and head["environment"].startswith("key:")):
-                content["environment"] = head["environment"]
-            if any(content[name] != value for name, value in head.items()):
-                raise CacheError(f"the cache file {self.path} is of another environment, prefix or "
-                                 "format; give each its own file")
+                data = file.read()
+            content = _parse(self._cipher.decrypt(data) if self._cipher else data)
+            self._check_owner(content)
             return convert(content)
         except FileNotFoundError:
             return None
@@ -83,21 +107,75 @@ class CacheFile:
             raise CacheError(f"cannot read the cache file {self.path}: {e.strerror}") from None
         except (ValueError, LookupError, TypeError, AttributeError):
             pass
+        if self._cipher:
+            raise CacheError(f"{self.path} is not used: it is damaged, or was written with another "
+                             "key")
         raise CacheError(f"the cache file {self.path} is damaged; it is replaced when a server "
-                         f"sends valid {self._subject}")
+                         f"sends valid {self._what}")
 
 
-def dump_configs(revision: int, items: Mapping[str, Item]) -> dict[str, Any]:
-    """Lists secrets without their values."""
-    return {"revision": revision, "configs": [{"key": key, "secret": True} if item.get("secret")
-                                              else item for key, item in sorted(items.items())]}
+class CachedConfigs(NamedTuple):
+    project: str
+    revision: int
+    items: dict[str, Item]
+    missing: list[str]      # the keys of the secrets that the file lacks
 
 
-def load_configs(content: dict[str, Any]) -> tuple[int, dict[str, Item], list[str]]:
-    """The revision, the configs and the keys of the secrets."""
-    items = {item["key"]: item for item in content["configs"] if not item.get("secret")}
-    secrets = [str(item["key"]) for item in content["configs"] if item.get("secret")]
-    if not all(key.startswith(content["prefix"]) and "value" in item
-               for key, item in items.items()):
-        raise ValueError("a config is not valid")
-    return int(content["revision"]), items, secrets
+class ConfigCache:
+    """A plain file without the secrets. With a key, an encrypted one beside it has everything."""
+
+    def __init__(self, path: Path, owner: Callable[[], Owner], prefix: str,
+                 cipher: Cipher | None) -> None:
+        """An empty prefix stands for the project's."""
+        self._plain = CacheFile(path, owner, "configs")
+        self.path, self.has_key = self._plain.path, cipher is not None
+        self._secrets = CacheFile(self.path + ".secrets", owner, "configs", cipher)
+        self._owner, self._prefix = owner, prefix
+
+    def write(self, revision: int, items: Mapping[str, Item]) -> None:
+        """The encrypted file is replaced or removed first, so it is never the older one."""
+        head = {"prefix": resolve_prefix(self._prefix, self._owner().project), "revision": revision}
+        configs = [item for _, item in sorted(items.items())]
+        try:
+            if self.has_key and any(item.get("secret") for item in configs):
+                self._secrets.write({**head, "configs": configs})
+            else:
+                self._secrets.remove()
+        except CacheError:
+            self._secrets.remove()
+            raise
+        finally:
+            self._plain.write({**head, "configs": [
+                {"key": item["key"], "secret": True} if item.get("secret") else item
+                for item in configs]})
+
+    def forget_secrets(self, unresolved: Collection[str]) -> None:
+        """A secret that was deleted or withdrawn must not return from the file."""
+        try:
+            cached = self.read_encrypted() if unresolved else None
+        except CacheError:
+            return
+        if cached and any(cached.items.get(key, {}).get("secret") for key in unresolved):
+            self._secrets.remove()
+
+    def read_encrypted(self) -> CachedConfigs | None:
+        return self._read(self._secrets) if self.has_key else None
+
+    def read_plain(self) -> CachedConfigs | None:
+        return self._read(self._plain)
+
+    def _read(self, file: CacheFile) -> CachedConfigs | None:
+        def convert(content: dict[str, Any]) -> CachedConfigs:
+            project = self._owner().project or str(content.get("project", ""))
+            if content["prefix"] != resolve_prefix(self._prefix, project):
+                raise file.mismatch()
+            missing = [str(item["key"]) for item in content["configs"]
+                       if item.get("secret") and file is self._plain]
+            items = {item["key"]: item for item in content["configs"]}
+            for key in missing:
+                del items[key]
+            if not all(key.startswith(content["prefix"]) and "value" in item
+                       for key, item in items.items()):
+                raise ValueError("a config is not valid")
+            return CachedConfigs(project, int(content["revision"]), items, missing)
+        return file.read(convert)

@@ -1,32 +1,40 @@
 """The clients for threads and for asyncio."""
 import asyncio
+import contextvars
+import hashlib
 import itertools
 import os
+import re
 import secrets
 import socket
 import sys
 import threading
 import weakref
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import Executor, ThreadPoolExecutor
 from typing import TypeVar, cast
 
-from . import _options
+from . import _login, _options
 from ._binding import Schema, make_binder, normalize_prefix
-from ._cache import CacheFile
+from ._cache import CacheFile, ConfigCache
 from ._changes import Delete, Entry, Put, Store
+from ._cipher import Cipher
 from ._config import Config
 from ._credentials import Certificates, Credentials
-from ._errors import ConfmanError
+from ._errors import ConfmanError, LockBusyError
 from ._flag_subscription import FlagSubscription
 from ._flags import AsyncFlags, BaseFlags, Flags
-from ._listeners import ErrorListener, on_loop, refuse_coroutines
+from ._listeners import ErrorListener, LoopListener, on_loop, refuse_coroutines
+from ._locks import AsyncLock, BaseLock, Leader, Lock, Observer, Requests, leader_in
 from ._options import Path, variable
 from ._services import Balancer, Instance, Registration, Service
 from ._subscription import Session, Subscription
 from ._transport import Transport
 
 T = TypeVar("T")
-Part = TypeVar("Part", bound=Subscription | Registration)
+AnyPart = Subscription | Registration | BaseLock | Observer
+Part = TypeVar("Part", bound=AnyPart)
+L = TypeVar("L", bound=BaseLock)
 
 _client_numbers = itertools.count(1)
 _clients: "weakref.WeakSet[BaseClient]" = weakref.WeakSet()
@@ -52,7 +60,8 @@ class BaseClient:
                  insecure_skip_tls_verify: bool | None = None, timeout: float | None = None,
                  name: str | None = None, instance: str | None = None,
                  labels: Mapping[str, str] | None = None, token_file: Path | None = None,
-                 strict_reads: bool | None = None) -> None:
+                 strict_reads: bool | None = None, project: str | None = None,
+                 cache_key_file: Path | None = None) -> None:
         """Does not connect yet. Each option defaults to the CONFMAN_ variable of its name, but
         `endpoints` to CONFMAN_ENDPOINT and `name` to CONFMAN_CLIENT.
 
@@ -60,7 +69,15 @@ class BaseClient:
         expires. `timeout`, in seconds, limits the first load and each request. `name`, `instance`
         and `labels` identify this client in deliveries and rollouts. With `strict_reads`, reading
         a config fails where it would otherwise give a value that may be outdated.
+
+        A project's key needs no `project`. With a project and no credential, the client uses the
+        login of `confman login`. With `cache_key_file`, secrets and service instances are cached
+        too, encrypted.
         """
+        project = project or variable("PROJECT") or ""
+        if project and not re.fullmatch("[a-z0-9-]{1,32}", project):
+            raise ValueError(f"the project is {project!r}; a project's name has 1 to 32 lower-case "
+                             "letters, digits and hyphens")
         cacert, cert, key = (cacert or variable("CACERT"), cert or variable("CERT"),
                              key or variable("KEY"))
         if (insecure := insecure_skip_tls_verify) is None:
@@ -69,17 +86,29 @@ class BaseClient:
             timeout = _options.parse_seconds(variable("TIMEOUT") or "5s")
         if timeout <= 0:
             raise ValueError("the timeout must be greater than 0")
-        parsed = _options.parse_endpoints(endpoints or variable("ENDPOINT") or "127.0.0.1:2379",
+        endpoints = endpoints or variable("ENDPOINT")
+        credentials = Credentials.from_options(token, token_file, user, password, password_file)
+        needs_login = bool(project) and not (credentials.is_given or cert)
+        if needs_login and (login := _login.find_login(endpoints)):
+            credentials = Credentials(_login.LoginTokens(login, endpoints) if login.token else None)
+            endpoints, _, cacert, cert, key, insecure = login
+        parsed = _options.parse_endpoints(endpoints or "127.0.0.1:2379",
                                           bool(cacert or cert or key or insecure))
         tls = any(endpoint.tls for endpoint in parsed)
         if strict_reads is None:
             strict_reads = _options.boolean_variable("STRICT_READS")
-        credentials = Credentials.from_options(token, token_file, user, password, password_file)
         transport = Transport(parsed, Certificates(cacert, cert, key, insecure) if tls else None,
                               credentials, timeout)
         named = environment or variable("ENVIRONMENT")
+        if project:
+            transport.headers = {"X-Confman-Project": project,
+                                 **({"X-Confman-Environment": named} if named else {})}
+            transport.login_advice = _login.ADVICE if needs_login else ""
+        cache_key_file = cache_key_file or variable("CACHE_KEY_FILE")
         # Without a name, the server chooses: the environment of a project's key, or else default.
-        session = Session(transport, {"environment": named} if named else {}, strict_reads)
+        session = Session(transport, {"environment": named} if named else {}, strict_reads,
+                          given_project=project,
+                          cipher=Cipher(cache_key_file) if cache_key_file else None)
         self._open(session, name or variable("CLIENT") or os.path.basename(sys.argv[0]) or "python",
                    instance or variable("INSTANCE"),
                    {**_options.parse_labels(variable("LABELS") or ""), **(labels or {})})
@@ -89,14 +118,14 @@ class BaseClient:
         self._session, self._transport, self._store = session, session.transport, Store(session)
         self._name, self._given_instance, self._given_labels = name, instance, labels
         self._reads_variables, self._closed = reads_variables, False
-        self._parts: list[Subscription | Registration] = []
+        self._parts: list[AnyPart] = []
         self._shared_flags: BaseFlags | None = None
         self._begin_process(instance)
         _clients.add(self)
 
     @property
     def environment(self) -> str:
-        return self._session.environment
+        return self._session.owner().environment
 
     def _begin_process(self, instance: str | None) -> None:
         self._instance = instance or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}"
@@ -126,13 +155,25 @@ class BaseClient:
             return given
         return (path := variable("CACHE_FILE")) and path + suffix
 
-    def _config(self, prefix: str, schema: Schema[T], cache_file: Path | None,
+    def _expects_server(self) -> bool:
+        """False if a part has already waited for a server in vain, so that the next need not."""
+        return not any(isinstance(part, Subscription) and part._awaits_server and not part._closed
+                       for part in self._parts)
+
+    def _config(self, prefix: str | Schema[T], schema: Schema[T] | None, cache_file: Path | None,
                 on_change: Callable[[T], object] | None,
                 on_error: ErrorListener | None) -> Config[T]:
+        if not isinstance(prefix, str) and schema is None:
+            prefix, schema = "", cast(Schema[T], prefix)
+        if not isinstance(prefix, str) or schema is None:
+            raise TypeError("config() takes a schema, or a prefix and a schema")
         prefix = normalize_prefix(prefix)
         bind = make_binder(prefix, schema)
         path = self._cache_path(cache_file)
-        cache = CacheFile(path, lambda: self.environment, prefix) if path else None
+        session = self._session
+        if session.cipher and path is None:
+            raise ConfmanError("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE")
+        cache = ConfigCache(path, session.owner, prefix, session.cipher) if path else None
         with self._lock:
             # The child of a fork may load the configs of its parent again.
             others = [config for config in self._configs() if not config._is_inherited]
@@ -153,15 +194,13 @@ class BaseClient:
                 on_error is None and cache_file is None):
             return flags
         path = self._cache_path(cache_file, ".flags")
-        cache = CacheFile(path, lambda: self.environment) if path else None
+        cache = CacheFile(path, self._session.owner, "flags") if path else None
         with self._lock:
             # The flags are closed in a child that was forked while they were being loaded.
             if not self._shared_flags or (self._shared_flags._subscription._closed
                                           and not self._closed):
-                # If configs have already waited for a server in vain, the flags do not wait again.
-                waits = not any(config._awaits_server for config in self._configs())
-                self._shared_flags = self._flags_class(
-                    self._add(FlagSubscription(self._session, cache, on_error, waits)))
+                self._shared_flags = self._flags_class(self._add(
+                    FlagSubscription(self._session, cache, on_error, self._expects_server())))
             subscription = self._shared_flags._subscription
             in_use = subscription.cache and subscription.cache.path
             if cache_file is not None and in_use != (cache and cache.path):
@@ -180,13 +219,33 @@ class BaseClient:
             raise ConfmanError("the client is closed")
         return self._store
 
-    def _service(self, name: str, namespace: str, balancer: Balancer,
+    def _service(self, name: str, namespace: str, balancer: Balancer, cache_file: Path | None,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
                  on_error: ErrorListener | None) -> Service:
         if not name:
             raise ValueError("the name of the service is empty")
+        session, digest = self._session, hashlib.sha256(f"{namespace}/{name}".encode()).hexdigest()
+        if cache_file and not session.cipher:
+            raise ValueError("the cache file of a service is encrypted, so it needs cache_key_file")
+        path = session.cipher and self._cache_path(cache_file, ".service." + digest[:16])
+        cache = CacheFile(path, session.owner, "instances", session.cipher) if path else None
         with self._lock:
-            return self._add(Service(self._session, name, namespace, balancer, on_change, on_error))
+            return self._add(Service(session, name, namespace, balancer, cache,
+                                     self._expects_server(), on_change, on_error))
+
+    def _contend(self, kind: type[L], name: str, ttl: float, timeout: float | None,
+                 value: str | None) -> L:
+        with self._lock:
+            return self._add(kind(self._session, name, ttl, timeout, value))
+
+    def _leader(self, name: str) -> Leader | None:
+        self._open_store()
+        return leader_in(Requests(self._session, name).ask_any("", None))
+
+    def _observe(self, name: str, on_change: Callable[[Leader | None], object],
+                 on_error: ErrorListener | None) -> Observer:
+        with self._lock:
+            return _start(self._add(Observer(self._session, name, on_change, on_error)))
 
     def _register(self, service: str, host: str, port: int, ttl: int, namespace: str,
                   zone: str | None, tags: Sequence[str], metadata: Mapping[str, str] | None,
@@ -219,8 +278,8 @@ class BaseClient:
         # A rollout must learn of the shutdown before it sees the registration disappear.
         for subscription in (p for p in parts if isinstance(p, Subscription)):
             subscription._close(orderly=not failed)
-        for registration in (p for p in parts if isinstance(p, Registration)):
-            registration.close()
+        for part in (p for p in parts if not isinstance(p, Subscription)):
+            part.close()
         self._transport.close()
 
 
@@ -229,13 +288,23 @@ def _start(part: Part) -> Part:
     return part
 
 
-async def _start_async(part: Part) -> Part:
+async def _start_async(part: Part, executor: Executor | None = None) -> Part:
     try:
-        return await asyncio.to_thread(_start, part)
+        return await asyncio.get_running_loop().run_in_executor(
+            executor, contextvars.copy_context().run, _start, part)
     except asyncio.CancelledError:
         # The caller never gets the part, so it cannot close it.
         threading.Thread(target=part.close, name="confman-cancel", daemon=True).start()
         raise
+
+
+async def _start_in_thread(lock: AsyncLock) -> AsyncLock:
+    """Waiters would fill the loop's own pool of threads, which the holder needs to release."""
+    executor = ThreadPoolExecutor(1, "confman-lock")
+    try:
+        return await _start_async(lock, executor)
+    finally:
+        executor.shutdown(wait=False)
 
 
 class Client(BaseClient):
@@ -243,15 +312,16 @@ class Client(BaseClient):
     config or service. Without `on_error`, errors go to the logger "confman".
 
     After fork(), the child can use the client, and its configs, flags and services follow changes
-    there too. Registrations stay with the parent.
+    there too. Registrations, locks and observers stay with the parent.
     """
 
     _flags_class = Flags
 
-    def config(self, prefix: str, schema: Schema[T], *,
+    def config(self, prefix: str | Schema[T] = "", schema: Schema[T] | None = None, *,
                on_change: Callable[[T], object] | None = None,
                on_error: ErrorListener | None = None, cache_file: Path | None = None) -> Config[T]:
-        """Loads the configs below `prefix`, and follows their changes.
+        """Loads configs, and follows their changes: `config(schema)` those of the project, and
+        `config(prefix, schema)` those below a prefix.
 
         `schema` is a class that pydantic can validate, such as a model or a dataclass, a settings
         class with a ConfmanSource, `dict`, or a function that takes the nested dictionary.
@@ -301,15 +371,18 @@ class Client(BaseClient):
     def service(self, name: str, *, namespace: str = "", weighted: bool = False,
                 zone: str | None = None, avoid_for: float = 30,
                 on_change: Callable[[tuple[Instance, ...]], object] | None = None,
-                on_error: ErrorListener | None = None) -> Service:
+                on_error: ErrorListener | None = None, cache_file: Path | None = None) -> Service:
         """Loads the healthy instances of a service, and follows their changes.
 
         `pick` takes them in turn, and with `weighted` in proportion to their weights. It stays in
         `zone` while that has a usable instance. `report_failure` lasts for `avoid_for` seconds.
+
+        If no server answers, it starts with the cached instances, or with none. The cache needs a
+        cache key; `cache_file` defaults to a file beside CONFMAN_CACHE_FILE.
         """
         refuse_coroutines(on_change, on_error)
         return _start(self._service(name, namespace, Balancer(weighted, zone, avoid_for),
-                                    on_change, on_error))
+                                    cache_file, on_change, on_error))
 
     def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                  namespace: str = "", zone: str | None = None, tags: Sequence[str] = (),
@@ -322,9 +395,39 @@ class Client(BaseClient):
         return _start(self._register(service, host, port, ttl, namespace, zone, tags, metadata,
                                      weight, background, on_error))
 
+    def lock(self, name: str, *, ttl: float = 15, timeout: float | None = None) -> Lock:
+        """Waits for a lock of the project and environment, and renews it until it is released.
+        If this process dies, the lock passes on after `ttl` seconds. It is not reentrant.
+
+        After `timeout` seconds, raises LockBusyError, or UnavailableError if no server answers.
+        """
+        return _start(self._contend(Lock, name, ttl, timeout, None))
+
+    def try_lock(self, name: str, *, ttl: float = 15) -> Lock | None:
+        """Returns None if somebody else holds the lock."""
+        try:
+            return self.lock(name, ttl=ttl, timeout=0)
+        except LockBusyError:
+            return None
+
+    def campaign(self, name: str, value: str, *, ttl: float = 15,
+                 timeout: float | None = None) -> Lock:
+        """Like `lock`, with a value that observers see. Release the lock to resign."""
+        return _start(self._contend(Lock, name, ttl, timeout, value))
+
+    def leader(self, name: str) -> Leader | None:
+        return self._leader(name)
+
+    def observe_leader(self, name: str, on_change: Callable[[Leader | None], object], *,
+                       on_error: ErrorListener | None = None) -> Observer:
+        """Calls `on_change` with the present leader, or None, and then at each change."""
+        refuse_coroutines(on_change, on_error)
+        return self._observe(name, on_change, on_error)
+
     def close(self) -> None:
-        """Announces an orderly shutdown, ends all subscriptions, and deregisters. A `with` block
-        that ends with an error announces nothing, so that a rollout sees the failure."""
+        """Announces an orderly shutdown, ends all subscriptions, deregisters, and releases all
+        locks. A `with` block that ends with an error announces nothing, so that a rollout sees
+        the failure."""
         self._close(None)
 
     def __enter__(self) -> "Client":
@@ -340,7 +443,7 @@ class AsyncClient(BaseClient):
 
     _flags_class = AsyncFlags
 
-    async def config(self, prefix: str, schema: Schema[T], *,
+    async def config(self, prefix: str | Schema[T] = "", schema: Schema[T] | None = None, *,
                      on_change: Callable[[T], object] | None = None,
                      on_error: ErrorListener | None = None,
                      cache_file: Path | None = None) -> Config[T]:
@@ -370,10 +473,11 @@ class AsyncClient(BaseClient):
     async def service(self, name: str, *, namespace: str = "", weighted: bool = False,
                       zone: str | None = None, avoid_for: float = 30,
                       on_change: Callable[[tuple[Instance, ...]], object] | None = None,
-                      on_error: ErrorListener | None = None) -> Service:
+                      on_error: ErrorListener | None = None,
+                      cache_file: Path | None = None) -> Service:
         balancer = Balancer(weighted, zone, avoid_for)
-        return await _start_async(self._service(name, namespace, balancer, on_loop(on_change),
-                                                on_loop(on_error)))
+        return await _start_async(self._service(name, namespace, balancer, cache_file,
+                                                on_loop(on_change), on_loop(on_error)))
 
     async def register(self, service: str, host: str, port: int, *, ttl: int = 30,
                        namespace: str = "", zone: str | None = None,
@@ -382,6 +486,26 @@ class AsyncClient(BaseClient):
                        on_error: ErrorListener | None = None) -> Registration:
         return await _start_async(self._register(service, host, port, ttl, namespace, zone, tags,
                                                  metadata, weight, background, on_loop(on_error)))
+
+    async def lock(self, name: str, *, ttl: float = 15, timeout: float | None = None) -> AsyncLock:
+        return await _start_in_thread(self._contend(AsyncLock, name, ttl, timeout, None))
+
+    async def try_lock(self, name: str, *, ttl: float = 15) -> AsyncLock | None:
+        try:
+            return await self.lock(name, ttl=ttl, timeout=0)
+        except LockBusyError:
+            return None
+
+    async def campaign(self, name: str, value: str, *, ttl: float = 15,
+                       timeout: float | None = None) -> AsyncLock:
+        return await _start_in_thread(self._contend(AsyncLock, name, ttl, timeout, value))
+
+    async def leader(self, name: str) -> Leader | None:
+        return await asyncio.to_thread(self._leader, name)
+
+    async def observe_leader(self, name: str, on_change: Callable[[Leader | None], object], *,
+                             on_error: ErrorListener | None = None) -> Observer:
+        return self._observe(name, LoopListener(on_change), on_loop(on_error))
 
     async def close(self) -> None:
         await asyncio.to_thread(self._close, None)

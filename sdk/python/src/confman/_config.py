@@ -5,11 +5,11 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar
 
-from ._binding import Document, Item, describe, nest
-from ._cache import CacheFile, dump_configs, load_configs
+from ._binding import Document, Item, describe, nest, resolve_prefix
+from ._cache import CachedConfigs, ConfigCache
 from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded, UnavailableError
 from ._listeners import ErrorListener, report
-from ._stream import Message
+from ._stream import Message, Sealed
 from ._subscription import Session, Subscription
 
 T = TypeVar("T")
@@ -25,18 +25,23 @@ class Config(Subscription, Generic[T]):
     """The revision of `value`; 0 if it is from a cache file and lacks secrets."""
 
     def __init__(self, session: Session, identity: str, prefix: str,
-                 bind: Callable[[Document], T], cache: CacheFile | None,
+                 bind: Callable[[Document], T], cache: ConfigCache | None,
                  on_change: Callable[[T], object] | None, on_error: ErrorListener | None) -> None:
-        super().__init__(session, f'prefix "{prefix}" in environment {session.environment}',
+        what = f'prefix "{prefix}"' if prefix else "the configs"
+        super().__init__(session, f"{what} in environment {session.environment}",
                          {"X-Confman-Client": identity}, on_error)
         self.revision = 0
-        self._prefix, self._bind, self._cache, self._on_change = prefix, bind, cache, on_change
+        self._given_prefix, self._bind, self._cache = prefix, bind, cache
+        self._on_change = on_change
         # Differences are relative to the server's state, even if the application has refused it.
         self._served: dict[str, Item] = {}
         self._running: dict[str, str] = {}  # the values behind `value`, for comparison
         self._refusal: ConfmanError | None = None
-        self._awaits_server = False         # none has answered since the start from the cache file
         self._is_inherited = False          # from the parent of a fork
+
+    @property
+    def _prefix(self) -> str:
+        return resolve_prefix(self._given_prefix, self._session.project)
 
     @property
     def value(self) -> T:
@@ -60,8 +65,9 @@ class Config(Subscription, Generic[T]):
         return [self._on_change] if self._on_change else []
 
     def _query(self) -> dict[str, str]:
-        return {"prefix": self._prefix, **self._session.selection, "resolve": "true",
-                "runs": str(self.revision)}
+        # The server completes an empty prefix from the key, which may have been replaced.
+        return {"prefix": resolve_prefix(self._given_prefix, self._session.given_project),
+                **self._session.selection, "resolve": "true", "runs": str(self.revision)}
 
     def _handle(self, message: Message) -> None:
         if message.get("type") != "view":
@@ -88,18 +94,24 @@ class Config(Subscription, Generic[T]):
             self._errors.clear()
             self._awaits_server = False
             self._refusal = self._apply(revision, self._served)
+            self._update_cache(revision)
             if self._refusal:
                 if self._loaded:
                     report(self._on_error, self._refusal)
                 text = str(self._refusal)[:_ACK_ERROR_CHARS_MAX]
                 field = "restart" if isinstance(self._refusal, RestartNeeded) else "error"
                 return {field: "".join(c if c.isprintable() else " " for c in text)}
-            try:
-                if self._cache:
-                    self._cache.write(dump_configs(revision, self._served))
-            except CacheError as e:
-                report(self._on_error, e)
             return {}
+
+    def _update_cache(self, revision: int) -> None:
+        try:
+            if self._cache and self._refusal:
+                self._cache.forget_secrets([key for key, item in self._served.items()
+                                            if "unresolved" in item])
+            elif self._cache:
+                self._cache.write(revision, self._served)
+        except CacheError as e:
+            report(self._on_error, e)
 
     def _apply(self, revision: int, items: Mapping[str, Item]) -> ConfmanError | None:
         """Returns the error instead of raising it, so that it does not carry the application's
@@ -135,23 +147,39 @@ class Config(Subscription, Generic[T]):
             self._value, self._running = old
             raise
 
+    def _read_cache(self, cache: ConfigCache,
+                    cause: ConfmanError) -> tuple[CachedConfigs | None, str]:
+        """Also returns a note on the secrets, for the report of the start."""
+        note = ""
+        try:
+            if cached := cache.read_encrypted():
+                if not any(isinstance(error, Sealed) for error in self._errors.values()):
+                    return cached, note
+                note = f"; {cache.path}.secrets is not used: the server is sealed"
+        except CacheError as e:
+            note = f"; {e}"
+        try:
+            cached = cache.read_plain()
+        except CacheError as e:
+            raise (ConfigError if self._refusal else CacheError)(f"{cause}; {e}{note}") from None
+        if cached and cached.missing:
+            note += f"; it does not keep the secrets in {', '.join(cached.missing)}"
+            note += "" if cache.has_key else "; set CONFMAN_CACHE_KEY_FILE to cache them"
+        return cached, note
+
     def _start_without_server(self, cause: ConfmanError) -> None:
         cause = self._refusal or cause
-        if self._session.strict_reads:
+        if self._session.strict_reads or not self._cache:
             raise cause
-        try:
-            cached = self._cache.read(load_configs) if self._cache else None
-        except CacheError as e:
-            raise (ConfigError if self._refusal else CacheError)(f"{cause}; {e}") from None
-        if not self._cache or not cached:
-            raise cause
-        revision, items, secrets = cached
-        note = f"; it does not keep the secrets in {', '.join(secrets)}" if secrets else ""
-        if refusal := self._apply(revision, items):
+        cached, note = self._read_cache(self._cache, cause)
+        if not cached:
+            raise type(cause)(f"{cause}{note}")
+        self._session.adopt_project(cached.project)
+        if refusal := self._apply(cached.revision, cached.items):
             raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
                               f"{refusal}{note}")
         self._awaits_server = not self._refusal
-        if secrets:
+        if cached.missing:
             self.revision = 0   # Without its secrets, the application does not run that revision.
         report(self._on_error, type(cause)(f"started from {self._cache.path}: {cause}{note}"))
 

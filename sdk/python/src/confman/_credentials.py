@@ -11,6 +11,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
+from typing import Any
 
 from . import _options
 from ._errors import AuthError, ConfmanError, UnavailableError
@@ -40,11 +41,15 @@ def _read_token(path: str) -> str:
         raise AuthError(f"cannot use the token file {path}: {e}") from None
 
 
+def _claims(token: str) -> Any:
+    """The claims of a JWT, which is not verified. Raises ValueError for any other token."""
+    _, claims, _ = token.split(".")
+    return json.loads(base64.urlsafe_b64decode(claims + "=="))
+
+
 def _expiry(token: str) -> float:
-    """The claim `exp` of a JWT, which is not verified; infinity for any other token."""
     try:
-        _, claims, _ = token.split(".")
-        return float(json.loads(base64.urlsafe_b64decode(claims + "=="))["exp"])
+        return float(_claims(token)["exp"])
     except (ValueError, LookupError, TypeError, OverflowError):
         return math.inf
 
@@ -121,6 +126,7 @@ class Credentials:
         self._token_file = os.path.abspath(token_file) if token_file else ""
         source = (lambda: _read_token(self._token_file)) if token_file else token
         self.tokens = TokenCache(source) if callable(source) else None
+        self.is_given = bool(token or token_file or user)
 
     @classmethod
     def from_options(cls, token: str | Callable[[], str] | None, token_file: Path | None,
@@ -137,6 +143,15 @@ class Credentials:
                 token = self.tokens.last or _read_token(self._token_file)
                 return _options.unnamed_environment(token)
         return _options.unnamed_environment(self._token)
+
+    def subject(self) -> str:
+        """Tells apart the tokens of pods, which name neither a project nor an environment."""
+        try:
+            token = self.tokens.last if self.tokens else self._token
+            claims = _claims(token or (self._token_file and _read_token(self._token_file)))
+            return f"{claims['iss']} {claims['sub']}"
+        except (AuthError, ValueError, LookupError, TypeError):
+            return ""
 
     def authorization(self, refused: str = "") -> str:
         """The value of the header, or "". `refused` is one that has just got a 401."""

@@ -34,3 +34,7 @@ class RestartNeeded(ConfmanError):
 
 class CacheError(ConfmanError):
     """The cache file cannot be read or written."""
+
+
+class LockBusyError(ConfmanError):
+    """Somebody else has held the lock until the timeout."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
 from ._cache import CacheFile
-from ._errors import CacheError, ConfmanError, UnavailableError
+from ._errors import CacheError, ConfmanError
 from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
@@ -53,7 +53,7 @@ class FlagSubscription(Subscription):
         self.remote = Remote(session, self.report)
         super().__init__(session, f"the flags of environment {session.environment}", {}, on_error)
         self.cache, self._waits = cache, waits
-        self.environment = session.environment      # until the server or the cache file names it
+        self.environment = f"environment {session.environment}"    # until a server names it
         self.local: Local | None = None     # None if a server has to evaluate all flags
         self.ready = False                  # a server or the cache file has said which of the two
         self.member_answers = False         # it sends no flags, but can evaluate them
@@ -64,7 +64,7 @@ class FlagSubscription(Subscription):
         self.status_listeners: list[Callable[[], object]] = []
         self._misses = 0                    # connections that have ended since the last flags
         self._stored: Local | None = None   # the cache file's flags, until the start has ended
-        self._has_file = False
+        self._has_file, self._stored_project = False, ""
 
     def _begin_process(self) -> None:
         super()._begin_process()
@@ -77,6 +77,15 @@ class FlagSubscription(Subscription):
 
     def report(self, error: ConfmanError) -> None:
         report(self._on_error, error)
+
+    def full_name(self, name: str) -> str:
+        """Within a project, a flag's name may leave out the project's."""
+        if (local := self.local) and name in local.results:
+            return name
+        project = self._session.project
+        if not project or name.startswith(project + ".") or (not local and "." in name):
+            return name
+        return f"{project}.{name}"
 
     def _change_listeners(self) -> Sequence[object]:
         return self.listeners
@@ -120,11 +129,11 @@ class FlagSubscription(Subscription):
         except ConfmanError as e:   # With refused credentials, the cache file must not be used.
             self.remote.drop(None)
             return type(e)(f"cannot load {self._subject}: {e}")
-        if not self._waits:
-            cause = UnavailableError("the configs have found no server")
+        self._awaits_server = not self.member_answers
         if not self.cache or not self._has_file:
             return type(cause)(f"cannot load {self._subject}, so their defaults apply: {cause}"
                                + (f"; {damage}" if damage else ""))
+        self._session.adopt_project(self._stored_project)
         self.local, self.ready = self._stored, True
         return type(cause)(f"started from {self.cache.path}: {cause}")
 
@@ -132,6 +141,7 @@ class FlagSubscription(Subscription):
         def parse(content: Message) -> bool:
             if content["flags"] is not None:
                 self._stored = _compile(content["flags"], content["shared"], None)
+            self._stored_project = str(content.get("project", ""))
             self.remote.load(content["kept"])
             self.environment = content.get("name", self.environment)
             return True
@@ -178,7 +188,7 @@ class FlagSubscription(Subscription):
 
     def _handle(self, message: Message) -> None:
         if message.get("type") == "welcome":
-            self._parts, self._delivered = [], False
+            self._parts, self._delivered, self._awaits_server = [], False, False
         if message.get("type") != "flags":
             return
         self._parts.append(message)

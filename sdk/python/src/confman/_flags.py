@@ -42,6 +42,7 @@ class BaseFlags:
         context = {} if context is None else context
         if self._subscription._dormant:
             self._subscription._resume()
+        name = self._subscription.full_name(name)
         result = self._locally(name, context) or self._remotely(name, context)
         return self._deliver(result, context, kinds)
 
@@ -51,6 +52,7 @@ class BaseFlags:
         if self._subscription._dormant:
             self._subscription._adopt_loop()
             await asyncio.to_thread(self._subscription._resume)
+        name = self._subscription.full_name(name)
         result = self._locally(name, context) or await asyncio.to_thread(self._remotely, name,
                                                                          context)
         return self._deliver(result, context, kinds)

@@ -8,7 +8,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from ._binding import describe
-from ._errors import ConfmanError, UnavailableError
+from ._cache import CacheFile
+from ._errors import CacheError, ConfmanError, UnavailableError
 from ._listeners import ErrorListener, report
 from ._stream import Message
 from ._subscription import Session, Subscription
@@ -94,13 +95,14 @@ class Service(Subscription):
     """Made by `Client.service`. It keeps the last known instances while no server answers."""
 
     def __init__(self, session: Session, name: str, namespace: str, balancer: Balancer,
+                 cache: CacheFile | None, waits: bool,
                  on_change: Callable[[tuple[Instance, ...]], object] | None,
                  on_error: ErrorListener | None) -> None:
         where = f" in namespace {namespace}" if namespace else ""
         super().__init__(session, f"service {name}{where}", {}, on_error)
         self._instances: tuple[Instance, ...] = ()
         self._name, self._namespace, self._on_change = name, namespace, on_change
-        self._balancer = balancer
+        self._balancer, self._cache, self._waits = balancer, cache, waits
 
     @property
     def instances(self) -> tuple[Instance, ...]:
@@ -116,7 +118,8 @@ class Service(Subscription):
     def pick(self) -> Instance:
         """The next instance to call. Raises UnavailableError if there is none."""
         if not (instances := self.instances):
-            raise UnavailableError(f"service {self._name} has no healthy instance")
+            raise UnavailableError(f"service {self._name} has no healthy instance"
+                                   + ": no server has answered yet" * self._awaits_server)
         return self._balancer.pick(instances)
 
     def report_failure(self, instance: Instance) -> None:
@@ -143,17 +146,46 @@ class Service(Subscription):
             by_id[i["id"]] = Instance._parse(i)
         instances = tuple(by_id[key] for key in sorted(by_id))
         with self._lock:
-            changed = not self._loaded or instances != self._instances
-            self._instances, self._loaded = instances, True
             self._errors.clear()
-            try:
-                if changed and self._on_change:
-                    self._on_change(instances)
-            except BaseException as e:
-                cause = describe(e, "", {}, True) if self._session.saw_secret else repr(e)
-                report(self._on_error, ConfmanError(
-                    f"the listener of service {self._name} failed: {cause}"))
+            if self._cache and (message["full"] or instances != self._instances):
+                self._save(self._cache, instances)
+            self._awaits_server = False
+            self._publish(instances)
         self._answered.set()
+
+    def _save(self, cache: CacheFile, instances: tuple[Instance, ...]) -> None:
+        try:
+            cache.write({"service": self._name, "namespace": self._namespace,
+                         "instances": [vars(instance) for instance in instances]})
+        except CacheError as e:
+            report(self._on_error, e)
+
+    def _publish(self, instances: tuple[Instance, ...]) -> None:
+        changed = not self._loaded or instances != self._instances
+        self._instances, self._loaded = instances, True
+        try:
+            if changed and self._on_change:
+                self._on_change(instances)
+        except BaseException as e:
+            cause = describe(e, "", {}, True) if self._session.saw_secret else repr(e)
+            report(self._on_error, ConfmanError(
+                f"the listener of service {self._name} failed: {cause}"))
+
+    def _parse_cache(self, content: Message) -> tuple[Instance, ...]:
+        if (content["service"], content["namespace"]) != (self._name, self._namespace):
+            raise ValueError("the file is of another service")
+        return tuple(map(Instance._parse, content["instances"]))
+
+    def _start_without_server(self, cause: ConfmanError) -> None:
+        cached, outcome = None, "has no instances yet"
+        try:
+            if self._cache and (cached := self._cache.read(self._parse_cache)) is not None:
+                outcome = f"started from cache file {self._cache.path}"
+        except CacheError as e:
+            outcome += f"; {e}"
+        self._awaits_server = True
+        report(self._on_error, type(cause)(f"{cause}; service {self._name} {outcome}"))
+        self._publish(cached or ())
 
 
 class Registration:

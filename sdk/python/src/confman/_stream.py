@@ -38,6 +38,10 @@ class Ended(UnavailableError):
     """A member answers, but has ended the subscription, usually because it has no leader."""
 
 
+class Sealed(Ended):
+    """The server is sealed, so no cached secret may be used either."""
+
+
 class UnknownEnvironment(ConfmanError):
     """The environment does not exist. This is no outage, so a start does not use the cache file."""
 
@@ -233,7 +237,8 @@ class Stream:
                 raise UnknownEnvironment(
                     f"{endpoint} refused the subscription: {message['detail']}")
             elif kind == "error":
-                raise Ended(f"{endpoint} ended the subscription: {message['detail']}")
+                ending = Sealed if message.get("code") == "sealed" else Ended
+                raise ending(f"{endpoint} ended the subscription: {message['detail']}")
             elif kind == "view":    # Requests follow, so that they too leave a cut-off member.
                 self._transport.prefer(endpoint)
             self._subscriber._receive(message)

@@ -6,6 +6,8 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 
+from ._cache import Owner
+from ._cipher import Cipher
 from ._errors import AuthError, ConfmanError, UnavailableError
 from ._listeners import ErrorListener, LoopListener, report, running_loop
 from ._stream import Dispensable, Message, Stream, Subscriber, UnknownEnvironment
@@ -23,11 +25,29 @@ class Session:
     strict_reads: bool = False
     new_stream: Callable[[Transport, Subscriber], Stream] = Stream
     saw_secret: bool = False
+    given_project: str = ""
+    key_project: str | None = None  # as a server or a cache file has named it; "" if there is none
+    cipher: Cipher | None = None
+
+    @property
+    def project(self) -> str:
+        return self.given_project or self.key_project or ""
+
+    def adopt_project(self, cached: str) -> None:
+        if self.key_project is None and cached:
+            self.key_project = cached
+
+    def owner(self) -> Owner:
+        """It changes if a project's key is replaced."""
+        credentials = self.transport.credentials
+        return Owner(self.selection.get("environment") or credentials.unnamed_environment(),
+                     self.project, credentials.subject())
 
     @property
     def environment(self) -> str:
-        """For messages and cache files. It changes if a project's key is replaced."""
-        return self.selection.get("environment") or self.transport.credentials.unnamed_environment()
+        """For messages, after the word "environment"."""
+        label = self.owner().environment
+        return "of the key" if label.startswith("key:") else label
 
 
 class Subscription(ABC):
@@ -41,6 +61,8 @@ class Subscription(ABC):
         self._failures = 0              # connections in a row that no server has answered
         self._lost_at: float | None = None      # when the data stopped being current
         self._invalid: ConfmanError | None = None       # the server's answer to a bad request
+        self._waits = True              # whether the start waits for a server
+        self._awaits_server = False     # none has answered since a start without one
         self._begin_process()
 
     def _begin_process(self) -> None:
@@ -85,7 +107,7 @@ class Subscription(ABC):
     def _start(self) -> None:
         try:
             self._connect()
-            self._answered.wait(self._transport.timeout)
+            self._answered.wait(self._transport.timeout if self._waits else 0)
             with self._lock:
                 if not self._loaded:
                     if self._closed:
@@ -101,6 +123,8 @@ class Subscription(ABC):
         for error in self._errors.values():
             if isinstance(error, AuthError):
                 raise error
+        if not self._waits:
+            return UnavailableError("no server is available: this client has just found none")
         causes = "; ".join(self._errors) or ", ".join(map(str, self._transport.endpoints))
         return UnavailableError(f"no server sent data within {self._transport.timeout:g} s: "
                                 + causes)
@@ -111,6 +135,8 @@ class Subscription(ABC):
 
     def _receive(self, message: Message) -> None:
         self._failures = 0
+        if message.get("type") == "welcome":
+            self._session.key_project = message.get("project", "")
         if not self._closed:
             self._handle(message)
 

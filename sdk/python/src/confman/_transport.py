@@ -108,6 +108,8 @@ class Transport:
         self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
         self._preferred = 0
         self._throttle = PasswordThrottle()
+        self.headers: dict[str, str] = {}       # of every request
+        self.login_advice = ""                  # replaces the server's text in a 401
 
     def new_connection(self, endpoint: Endpoint) -> http.client.HTTPConnection:
         if endpoint.tls and self._certificates:
@@ -129,8 +131,9 @@ class Transport:
         """Reads the response, unless its status is 200. During a pause, it repeats the server's
         last refusal instead of sending the request."""
         status, body = 0, b""
+        headers = {**self.headers, **headers}
         if authorization:
-            headers = {**headers, "Authorization": authorization}
+            headers["Authorization"] = authorization
         with self._lock:
             if refusal := self._throttle.check(authorization):
                 return Response(endpoint, 401, "", refusal)
@@ -142,6 +145,8 @@ class Transport:
             with incoming:
                 response = Response.read(endpoint, incoming)
             body = response.body
+            if status == 401 and self.login_advice:
+                return response._replace(body=json.dumps({"detail": self.login_advice}).encode())
             return response
         finally:
             with self._lock:
@@ -149,7 +154,7 @@ class Transport:
 
     def _exchange(self, endpoint: Endpoint, method: str, path: str, data: bytes | None,
                   headers: Mapping[str, str], authorization: str, limit: float,
-                  repeatable: bool) -> Response:
+                  repeatable: bool, wait: float) -> Response:
         while True:
             with self._lock:
                 # The server may be closing an idle connection, which would leave a write in doubt.
@@ -161,7 +166,8 @@ class Transport:
                 if not connection.sock:
                     connection.connect()
                 # No other endpoint gets a write that was sent, so this one has all the time.
-                connection.sock.settimeout(connection.timeout if repeatable else self.timeout)
+                connection.sock.settimeout(connection.timeout + wait if repeatable
+                                           else self.timeout)
                 sent = True
                 response = self.send(endpoint, connection, method, path, data, headers,
                                      authorization)
@@ -177,7 +183,8 @@ class Transport:
             return response
 
     def _request_at(self, endpoint: Endpoint, method: str, path: str, body: Any,
-                    headers: Mapping[str, str] | None, limit: float, repeatable: bool) -> Response:
+                    headers: Mapping[str, str] | None, limit: float, repeatable: bool,
+                    wait: float = 0) -> Response:
         data = body
         if body is not None:
             if not isinstance(body, bytes):
@@ -186,7 +193,7 @@ class Transport:
 
         def exchange(authorization: str) -> Response:
             return self._exchange(endpoint, method, path, data, headers or {}, authorization, limit,
-                                  repeatable)
+                                  repeatable, wait)
         response = exchange(authorization := self.credentials.authorization())
         return exchange(renewed) if (renewed := self.renew(authorization, response)) else response
 
@@ -223,6 +230,12 @@ class Transport:
     def post_to(self, endpoint: Endpoint, path: str, body: Any) -> Response:
         return self._request_at(endpoint, "POST", path, body, None, math.inf, True)
 
+    def poll_at(self, endpoint: Endpoint, path: str, body: Any, wait: float,
+                limit: float) -> Response:
+        """A POST, or without a body a GET, which the server may hold for `wait` seconds."""
+        return self._request_at(endpoint, "POST" if body else "GET", path, body, None, limit, True,
+                                wait)
+
     def post_with_retries(self, path: str, body: Any,
                           headers: Mapping[str, str] | None = None) -> Response:
         """Retries until the timeout while the cluster is unavailable or limits the rate."""
@@ -240,6 +253,10 @@ class Transport:
                     raise
             time.sleep(delay)
             backoff = min(2 * backoff, BACKOFF_MAX_S)
+
+    @property
+    def preferred(self) -> Endpoint:
+        return self.endpoints[self._preferred]
 
     def prefer(self, endpoint: Endpoint) -> None:
         self._preferred = self.endpoints.index(endpoint)

@@ -107,4 +107,7 @@ class _Provider(AbstractProvider):
             self.emit(_EVENTS[state], ProviderEventDetails(message=cause or None, error_code=code))
 
     def _on_change(self, names: tuple[str, ...]) -> None:
-        self.emit_provider_configuration_changed(ProviderEventDetails(flags_changed=list(names)))
+        own = self._flags._subscription._session.project + "."
+        short = [name.removeprefix(own) for name in names if name.startswith(own)]
+        self.emit_provider_configuration_changed(
+            ProviderEventDetails(flags_changed=[*names, *short]))

@@ -14,15 +14,15 @@ __all__ = ["ConfmanSource"]
 
 
 class ConfmanSource(PydanticBaseSettingsSource):
-    """Gives a settings class the configs below a prefix. Return it from the class's
-    `settings_customise_sources`, where its position sets its priority.
+    """Gives a settings class the configs of the project, or those below a prefix. Return it from
+    the class's `settings_customise_sources`, where its position sets its priority.
 
     `Settings()` then loads the configs once, with `client` or else with the CONFMAN_ variables.
     `cache_file` is for that load, and defaults to CONFMAN_CACHE_FILE; each prefix needs its own.
     `client.config(prefix, Settings)` constructs the class again at each change.
     """
 
-    def __init__(self, settings_cls: type[BaseSettings], prefix: str,
+    def __init__(self, settings_cls: type[BaseSettings], prefix: str = "",
                  client: Client | None = None, cache_file: Path | None = None) -> None:
         super().__init__(settings_cls)
         self._prefix, self._client = normalize_prefix(prefix), client

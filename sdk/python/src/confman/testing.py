@@ -5,8 +5,10 @@
     server.set_config("app/timeout", 6)     # The application's listener has run when this returns.
 """
 import asyncio
+import itertools
 import json
 import threading
+import weakref
 from collections.abc import Iterable, Mapping
 from typing import Any, TypeVar
 from urllib.parse import parse_qsl, unquote
@@ -14,6 +16,7 @@ from urllib.parse import parse_qsl, unquote
 from ._changes import value_fields
 from ._client import AsyncClient, BaseClient, Client
 from ._credentials import Credentials
+from ._locks import BaseLock
 from ._options import Endpoint
 from ._services import Instance
 from ._stream import Message, Stream, Subscriber
@@ -55,6 +58,7 @@ class _State:
         self.instances: dict[tuple[str, str], list[Message]] = {}   # by namespace and service
         self.registrations: dict[str, Message] = {}
         self.streams: list[_Stream] = []
+        self.locks = _Locks()
 
     def deliver(self, wait: bool) -> None:
         """A change that a listener makes is delivered after that listener has returned."""
@@ -138,6 +142,42 @@ class _State:
         return 200, {}
 
 
+class _Locks:
+    """The queues of the locks, in which nothing expires."""
+
+    def __init__(self) -> None:
+        self._changed = threading.Condition()
+        self._queues: dict[str, dict[str, Message]] = {}    # by name and ID, the holder first
+        self._tokens = itertools.count(1)
+
+    def answer(self, target: str, body: Message | None) -> Message:
+        path, _, query = target.removeprefix("/v1/locks/").partition("?")
+        name, _, action = path.partition(":")
+        asked: Message = body or dict(parse_qsl(query))
+        wait = int(asked.get("wait_ms", 0)) / 1000
+        with self._changed:
+            queue = self._queues.setdefault(unquote(name), {})
+
+            def holder() -> Message:
+                return next(iter(queue.values()), {})
+            if not action:
+                self._changed.wait_for(
+                    lambda: holder().get("token", 0) != int(asked.get("token", -1)), wait)
+                return {"holder": holder() or None}
+            key = asked["id"]
+            if action == "release":
+                queue.pop(key, None)
+            elif action == "acquire" and key not in queue:
+                queue[key] = {"value": asked["value"], "token": next(self._tokens)}
+            self._changed.notify_all()
+            self._changed.wait_for(
+                lambda: key not in queue or (action == "acquire" and holder() is queue[key]), wait)
+            if holder() is not queue.get(key):
+                return {"held": False}
+            token = holder()["token"]
+            return {"held": True, "token": token, "fence": f"test/default/{name}:{token}"}
+
+
 class _Transport(Transport):
     def __init__(self, state: _State) -> None:
         super().__init__([_ENDPOINT], None, Credentials(), 5)
@@ -145,6 +185,9 @@ class _Transport(Transport):
 
     def _exchange(self, endpoint: Endpoint, method: str, path: str, data: bytes | None,
                   *unused: Any) -> Response:
+        if path.startswith("/v1/locks/"):
+            outcome = self._state.locks.answer(path, json.loads(data or "null"))
+            return Response(endpoint, 200, "", json.dumps(outcome).encode())
         with self._state.lock:
             status, answer = self._state.answer(method, path, json.loads(data or "null"))
             response = Response(endpoint, status, "", json.dumps(answer).encode())
@@ -184,9 +227,12 @@ class _Stream(Stream):
 class _BaseFakeServer:
     def __init__(self, configs: Mapping[str, object] | None = None,
                  flags: Mapping[str, object] | None = None,
-                 instances: Mapping[str, Iterable[Instance | str]] | None = None) -> None:
-        """The arguments are the first configs, flags and instances, as for the setters."""
-        self._state = _State()
+                 instances: Mapping[str, Iterable[Instance | str]] | None = None,
+                 project: str = "") -> None:
+        """The arguments are the first configs, flags and instances, as for the setters. With a
+        project, the clients belong to it, and the setters also take short names."""
+        self._state, self._project = _State(), project
+        self._clients = weakref.WeakSet[BaseClient]()
         self._set_configs(configs or {})
         for name, value in (flags or {}).items():
             self._set_flag(name, value)
@@ -200,24 +246,39 @@ class _BaseFakeServer:
                 self._state.instances_of(namespace, service)) if "service" in fields)
 
     def _client(self, kind: type[C]) -> C:
-        session = Session(_Transport(self._state), {}, new_stream=(
+        session = Session(_Transport(self._state), {}, given_project=self._project, new_stream=(
             lambda transport, subscriber: _Stream(transport, subscriber, self._state)))
         client = kind.__new__(kind)     # The constructor would read the CONFMAN_ variables.
         client._open(session, "test", None, {}, reads_variables=False)
+        self._clients.add(client)
         return client
 
+    def _full_key(self, key: str) -> str:
+        is_full = not self._project or key.startswith((self._project + "/", "application/"))
+        return key if is_full else f"{self._project}/{key}"
+
+    def _lose_lock(self, name: str) -> None:
+        holders = [part for client in self._clients for part in client._parts
+                   if isinstance(part, BaseLock) and part.name == name and part.held]
+        if not holders:
+            raise ValueError(f"nobody holds the lock {name}")
+        holders[0]._lose()
+
     def _set_configs(self, values: Mapping[str, object]) -> None:
-        changes = _copy([{"key": key, **value_fields(value)} for key, value in values.items()])
+        changes = _copy([{"key": self._full_key(key), **value_fields(value)}
+                         for key, value in values.items()])
         with self._state.lock:
             self._state.transact(changes)
         self._state.deliver(wait=True)
 
     def _delete_config(self, key: str) -> None:
         with self._state.lock:
-            self._state.transact([{"key": key, "op": "delete"}])
+            self._state.transact([{"key": self._full_key(key), "op": "delete"}])
         self._state.deliver(wait=True)
 
     def _set_flag(self, name: str, value: object) -> None:
+        if self._project and not name.startswith(self._project + "."):
+            name = f"{self._project}.{name}"
         variant = ("on" if value else "off") if isinstance(value, bool) else "fixed"
         result = {"reason": "DISABLED"} if value is None else {
             "value": _copy(value), "variant": variant, "reason": "STATIC"}
@@ -260,6 +321,10 @@ class FakeServer(_BaseFakeServer):
         """An instance can be given as "HOST:PORT"."""
         self._set_instances(service, instances, namespace)
 
+    def lose_lock(self, name: str) -> None:
+        """Takes the lock from its holder, whose listeners have run when this returns."""
+        self._lose_lock(name)
+
 
 class AsyncFakeServer(_BaseFakeServer):
     """Like `FakeServer`, for asyncio. The setters are awaited, so that listeners can run."""
@@ -282,3 +347,6 @@ class AsyncFakeServer(_BaseFakeServer):
     async def set_instances(self, service: str, instances: Iterable[Instance | str],
                             namespace: str = "") -> None:
         await asyncio.to_thread(self._set_instances, service, instances, namespace)
+
+    async def lose_lock(self, name: str) -> None:
+        await asyncio.to_thread(self._lose_lock, name)

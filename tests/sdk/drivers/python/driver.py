@@ -8,11 +8,12 @@ import sys
 import threading
 import time
 import timeit
+from collections.abc import Callable
 
 import confman
 from pydantic import BaseModel, PositiveInt
 
-PREFIX = os.environ.get("DRIVER_PREFIX", "app/")
+PREFIX = os.environ.get("DRIVER_PREFIX", "app/").removeprefix("-")
 output = threading.Lock()
 
 
@@ -95,9 +96,47 @@ def emit_instances(instances: tuple[confman.Instance, ...]) -> None:
     emit("instances", addresses=sorted(i.address for i in instances))
 
 
+def emit_leader(leader: confman.Leader | None) -> None:
+    emit("leader", value=leader and leader.value, token=leader and leader.token)
+
+
+def contend(locks: dict[str, confman.Lock], name: str,
+            acquire: Callable[[], confman.Lock | None]) -> None:
+    try:
+        if not (lock := acquire()):
+            return emit("busy")
+    except confman.ConfmanError as e:
+        return emit("error", message=f"cannot acquire {name}: {e}")
+    locks[name] = lock
+    emit("locked", token=lock.token, fence=lock.fence)
+    lock.on_lost(lambda: emit("lost", token=lock.token))
+
+
+def serve_lock(client: confman.Client, locks: dict[str, confman.Lock], words: list[str]) -> None:
+    match words:
+        case ["lock", name, ttl]:
+            contend(locks, name, lambda: client.lock(name, ttl=int(ttl)))
+        case ["try_lock", name, ttl]:
+            contend(locks, name, lambda: client.try_lock(name, ttl=int(ttl)))
+        case ["campaign", name, ttl, value]:
+            contend(locks, name, lambda: client.campaign(name, value, ttl=int(ttl)))
+        case ["held", name]:
+            emit("held", held=locks[name].held)
+        case ["release", name]:
+            locks[name].release()
+            emit("released")
+        case ["leader", name]:
+            emit_leader(client.leader(name))
+        case ["observe", name]:
+            client.observe_leader(name, emit_leader, on_error=emit_error)
+        case _:
+            sys.exit("unknown command: " + " ".join(words))
+
+
 def serve(stack: contextlib.ExitStack, client: confman.Client,
           config: confman.Config[Settings]) -> None:
     services: dict[str, confman.Service] = {}
+    locks: dict[str, confman.Lock] = {}
     evaluator = None
     for line in sys.stdin:
         try:
@@ -147,8 +186,8 @@ def serve(stack: contextlib.ExitStack, client: confman.Client,
                                                           globals={"config": config}))
                 case ["clients", count]:
                     open_clients(stack, int(count))
-                case _:
-                    sys.exit("unknown command: " + line)
+                case words:
+                    serve_lock(client, locks, words)
         except confman.ConfmanError as e:
             emit_error(e)
 
@@ -159,7 +198,8 @@ def main() -> None:
             path = os.environ.get("DRIVER_TOKEN_CALLBACK")
             client = stack.enter_context(
                 confman.Client(token=pathlib.Path(path).read_text if path else None))
-            config = client.config(PREFIX, Settings, on_error=emit_error, on_change=apply)
+            config = (client.config(PREFIX, Settings, on_error=emit_error, on_change=apply)
+                      if PREFIX else client.config(Settings, on_error=emit_error, on_change=apply))
         except confman.ConfmanError as e:
             emit("fatal", message=str(e))
             sys.exit(1)
