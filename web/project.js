@@ -9,6 +9,7 @@ import { keysCard, membersCard } from "./project_access.js";
 import { environmentsCard } from "./project_environments.js";
 import { deleteProject, editProject } from "./project_form.js";
 import { rollBackProject } from "./project_rollback.js";
+import { locksCard } from "./project_locks.js";
 import { sharesCard } from "./project_shares.js";
 import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
@@ -262,6 +263,7 @@ export async function project(view) {
   unreviewed.hidden = !project.unreviewed_emergencies;
   let latest = project;
   const [shares, readShares] = sharesCard(project);
+  const [locks, readLocks] = locksCard(project);
   const drawAccess = () =>
     update(
       access,
@@ -269,6 +271,7 @@ export async function project(view) {
       keysCard(latest, changed),
       environmentsCard(latest),
       shares,
+      locks,
     );
   async function read() {
     const now = await peek(projectPath(latest.name));
@@ -325,4 +328,5 @@ export async function project(view) {
   drawAccess();
   view.every(EVERY_MS, read);
   view.every(EVERY_MS, readShares);
+  view.every(EVERY_MS, readLocks);
 }

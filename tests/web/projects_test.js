@@ -217,6 +217,24 @@ module.exports = {
     await close(page);
   },
 
+  async project_developer_releases_a_stuck_lock() {
+    const root = await openShop("root"),
+      user = "locking-developer",
+      turn = { id: "0123456789abcdef", ttl_ms: 600000, value: "<b>host-1" };
+    await write(root, "PUT", `users/${user}`, { roles: [] });
+    await write(root, "POST", `users/${user}?action=password`, { password: "demo" });
+    await write(root, "PUT", "projects/cron", {});
+    await write(root, "POST", "projects/cron/members", { user, role: "developer" });
+    await write(root, "POST", "locks/nightly:acquire?project=cron&environment=dev", turn);
+    const page = await openShop(user, "#/project?project=cron");
+    await card(page, "Locks").getByText("held by <b>host-1, token").waitFor();
+    await page.hit("Release nightly in dev");
+    await accessible(page);
+    await page.hit("Release");
+    await card(page, "Locks").getByText("Nobody holds a lock.").waitFor();
+    await close(page);
+  },
+
   async project_owner_shares_and_unshares() {
     const root = await openShop("root"),
       user = "sharing-owner";

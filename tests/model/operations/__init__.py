@@ -1,9 +1,9 @@
 """Importing this package fills the table of operations."""
 from model.operations import (access, bindings, configs, directories, emergencies,
-                              flag_environments, flag_writes, flags, large, previews, public,
+                              flag_environments, flag_writes, flags, large, locks, previews, public,
                               restore, reviews, secret_drafts, secrets, segments, settings, shares,
                               waiting)
 
 __all__ = ["access", "bindings", "configs", "directories", "emergencies", "flag_environments",
-           "flag_writes", "flags", "large", "previews", "public", "restore", "reviews",
+           "flag_writes", "flags", "large", "locks", "previews", "public", "restore", "reviews",
            "secret_drafts", "secrets", "segments", "settings", "shares", "waiting"]
