@@ -1,17 +1,11 @@
 """Locks and elections, with a project's key."""
 import signal
 
-from lib.sdk import SDKS, poll
-from lib.sdk_scenarios import SCENARIOS
+from lib.sdk import poll
+from lib.sdk_scenarios import sdk_scenario
 
-LANGUAGES = [language for language in SDKS if language != "python"]
 LONG_TTL_S = 600    # No scenario waits for such a lock to expire.
 SHORT_TTL_S = 5
-
-
-def lock_scenario(function):
-    SCENARIOS[function.__name__] = function, LANGUAGES
-    return function
 
 
 class Holders:
@@ -41,7 +35,7 @@ class Holders:
         poll(self.read, lambda lock: lock["waiting"] == count, "%d wait for the lock" % count)
 
 
-@lock_scenario
+@sdk_scenario
 def lock_is_handed_on(app):
     holders = Holders(app, "turns")
     first, second, in_dev = holders.start(), holders.start(), holders.start("dev")
@@ -62,7 +56,7 @@ def lock_is_handed_on(app):
     assert holders.read()["holder"] is None
 
 
-@lock_scenario
+@sdk_scenario
 def lock_is_taken_by_force(app):
     holders = Holders(app, "forced")
     driver = holders.start()
@@ -73,7 +67,7 @@ def lock_is_taken_by_force(app):
     assert holders.read()["holder"] is None
 
 
-@lock_scenario
+@sdk_scenario
 def lock_is_lost_during_a_pause(app):
     holders = Holders(app, "paused")
     paused, other = holders.start(), holders.start()
@@ -87,7 +81,7 @@ def lock_is_lost_during_a_pause(app):
     paused.expect("lost", start, token=token)
 
 
-@lock_scenario
+@sdk_scenario
 def lock_is_lost_without_a_server(app):
     holders = Holders(app, "alone")
     for relay in app.relays:
@@ -106,7 +100,7 @@ def lock_is_lost_without_a_server(app):
     assert driver.expect("locked")["token"] > token
 
 
-@lock_scenario
+@sdk_scenario
 def election_outlasts_the_cluster_leader(app):
     holders = Holders(app, "voters")
     first, second, observer = holders.start(), holders.start(), holders.start()

@@ -84,7 +84,7 @@ class CacheFile:
         owner = self._owner()
         # Earlier releases wrote "default" for an account whose name looks like a project's key.
         is_old = (content["environment"] == "default" and self._what == "configs"
-                  and owner.environment.startswith("key:") and "project" not in content)
+                  and owner.environment.startswith("key:"))
         if content["format"] != _FORMAT or (content["environment"] != owner.environment
                                             and not is_old):
             raise self.mismatch()

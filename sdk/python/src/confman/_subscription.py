@@ -124,7 +124,7 @@ class Subscription(ABC):
             if isinstance(error, AuthError):
                 raise error
         if not self._waits:
-            return UnavailableError("no server is available: this client has just found none")
+            return UnavailableError("an earlier lookup or the configs have found no server")
         causes = "; ".join(self._errors) or ", ".join(map(str, self._transport.endpoints))
         return UnavailableError(f"no server sent data within {self._transport.timeout:g} s: "
                                 + causes)

@@ -621,21 +621,12 @@ static void refuse_environment(struct call *call)
 
 /* A write in a wrong environment is refused before it is authorized, because a denial would hide
  * the mistake. It first waits for a read index, because its project may just have changed. */
-static void start_fenced_write(struct call *call)
-{
-    enum err e = call_check_lock_fence(call);
-    if (e == ERR_OK)
-        start_rest(call);
-    else
-        call_refuse_http(call, e, NULL);
-}
-
 static void rest_parsed(struct call *call)
 {
     if (environment_error(call))
         call_await_read_index_unauthenticated(call, refuse_environment);
     else if (call->rest->fence)
-        call_await_read_index(call, CALL_STRICT, start_fenced_write);
+        call_check_lock_fence(call, start_rest);
     else
         start_rest(call);
 }

@@ -20,18 +20,42 @@ static enum err find_holder(struct call *call, const struct kv_version **out)
     const struct lock_fence *claimed = call->rest->fence;
     struct span queue = lock_queue(claimed->lock, &call->node->turn);
     enum err e = call_check_fence_region(call);
-    if (e == ERR_OK)
-        e = call_authorize(call, call_acl_resource_for_key(CALL_READ, queue));
     if (e != ERR_OK)
         return e;
     *out = lock_find_key(call->node->machine.kv, queue, 0, &call->node->turn);
     return *out && kv_create_revision(*out) == claimed->token ? ERR_OK : ERR_LOCK_LOST;
 }
 
-enum err call_check_lock_fence(struct call *call)
+struct fence_check {
+    struct call_request request;
+    struct call_resource lock;
+    void (*resume)(struct call *call);
+};
+
+static void check(struct call_request *request)
 {
     const struct kv_version *holder;
-    return find_holder(call, &holder);
+    enum err e = find_holder(request->call, &holder);
+    if (e != ERR_OK) {
+        call_refuse(request, e);
+        return;
+    }
+    call_detach_request_without_response(request);
+    ((struct fence_check *)request)->resume(request->call);
+}
+
+void call_check_lock_fence(struct call *call, void (*resume)(struct call *call))
+{
+    static const struct call_ops ops = { .run = check };
+    struct fence_check *c = ARENA_NEW(&call->arena, struct fence_check);
+    c->resume = resume;
+    c->lock =
+        call_acl_resource_for_key(CALL_READ, lock_queue(call->rest->fence->lock, &call->arena));
+    c->request = call_describe_wait(&ops, CALL_STRICT);
+    c->request.resources = &c->lock;
+    c->request.n_resources = 1;
+    c->request.writes = !call->rest->dry_run;
+    call_submit(call, &c->request);
 }
 
 enum err call_apply_lock_fence(struct call *call, const struct request *r,

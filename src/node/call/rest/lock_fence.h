@@ -5,9 +5,9 @@
 /* Returns ERR_FENCE_UNSUPPORTED if the call has a fence, and would be forwarded to another region,
  * which does not know this region's locks. */
 enum err call_check_fence_region(const struct call *call) MUST_CHECK;
-/* Returns ERR_LOCK_LOST unless the call's fence names the holder. It is asked before the handler
- * starts, because a dry run or a write that changes nothing is never proposed. */
-enum err call_check_lock_fence(struct call *call) MUST_CHECK;
+/* Calls `resume` if the call's fence names the holder, and else refuses the call. This precedes the
+ * handler, because a dry run or a write that changes nothing is never proposed. */
+void call_check_lock_fence(struct call *call, void (*resume)(struct call *call));
 /* If the call has a fence, sets *fence to the condition under which the state machine applies `r`.
  * Returns ERR_LOCK_LOST if that condition has failed already. */
 enum err call_apply_lock_fence(struct call *call, const struct request *r,

@@ -200,7 +200,7 @@ def main() -> None:
                 confman.Client(token=pathlib.Path(path).read_text if path else None))
             config = (client.config(PREFIX, Settings, on_error=emit_error, on_change=apply)
                       if PREFIX else client.config(Settings, on_error=emit_error, on_change=apply))
-        except confman.ConfmanError as e:
+        except (confman.ConfmanError, ValueError) as e:
             emit("fatal", message=str(e))
             sys.exit(1)
         serve(stack, client, config)
