@@ -53,7 +53,9 @@ class FlagSubscription(Subscription):
         self.remote = Remote(session, self.report)
         super().__init__(session, f"the flags of environment {session.environment}", {}, on_error)
         self.cache, self._waits = cache, waits
-        self.environment = f"environment {session.environment}"    # until a server names it
+        # A server or the cache file names it later.
+        is_of_key = session.owner().environment != session.environment
+        self.environment = "the key's environment" if is_of_key else session.environment
         self.local: Local | None = None     # None if a server has to evaluate all flags
         self.ready = False                  # a server or the cache file has said which of the two
         self.member_answers = False         # it sends no flags, but can evaluate them
