@@ -18,20 +18,38 @@ bool impact_value_as_share(const struct impact_value *v, struct share *out)
            (v->kind == LINK_CONFIG || (v->kind == LINK_FLAG && segment_strip_suffix(&out->name)));
 }
 
-static bool owner_decides(struct impact *m, const struct impact_value *v, struct span reader,
-                          struct arena *scratch)
+static bool changes_through_shares(struct impact *m, const struct impact_value *v,
+                                   struct span project, unsigned depth, struct arena *scratch);
+
+/* True if the guard of v's own project yields. */
+static bool yields(struct impact *m, struct impact_value *v, unsigned depth, struct arena *scratch)
+{
+    if (!v->through_shares) {
+        v->through_shares = THROUGH_SHARES_NO; /* This ends a cycle. */
+        if (changes_through_shares(m, v, project_name_of(v->name), depth, scratch))
+            v->through_shares = THROUGH_SHARES_YES;
+    }
+    return v->through_shares == THROUGH_SHARES_YES;
+}
+
+static bool owner_decides(struct impact *m, struct impact_value *v, struct span reader,
+                          unsigned depth, struct arena *scratch)
 {
     struct share s;
     if (!impact_value_as_share(v, &s))
         return false;
     s.reader = reader;
     impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
-    if (!share_load(m->kv, &s, scratch))
+    if (m->over || !share_load(m->kv, &s, scratch))
         return false;
-    struct change_subject written = change_subject_of(v->cause);
     /* The reader cannot resolve an ended config, but the server still evaluates its flags. */
-    return (s.ended && s.kind == SHARE_CONFIG) ||
-           guard_of_project_applies(m, s.owner, v->environment->name, scratch) ||
+    if (s.ended && s.kind == SHARE_CONFIG)
+        return true;
+    /* An owner that only passes a value on does not review it, so the reader looks further. */
+    if (yields(m, v, depth, scratch))
+        return changes_through_shares(m, v, reader, depth, scratch);
+    struct change_subject written = change_subject_of(v->cause);
+    return guard_of_project_applies(m, s.owner, v->environment->name, scratch) ||
            (span_equal(project_name_of(written.name), s.owner) &&
             guard_of_project_applies(m, s.owner, written.environment, scratch));
 }
@@ -47,22 +65,18 @@ static bool keeps_own_definition(const struct impact *m, const struct impact_val
     return !written;
 }
 
-static bool changes_through_shares(struct impact *m, const struct impact_value *v, unsigned depth,
-                                   struct arena *scratch)
+/* True if all that changes `v` is what others share with the project, and decide. */
+static bool changes_through_shares(struct impact *m, const struct impact_value *v,
+                                   struct span project, unsigned depth, struct arena *scratch)
 {
-    struct span project = project_name_of(v->name);
     if (!v->dependencies || v->hidden_dependencies || depth == DEPTH_MAX ||
         !keeps_own_definition(m, v))
         return false;
     for (const struct impact_dependency *d = v->dependencies; d; d = d->next) {
         struct impact_value *x = d->value;
         bool own = span_equal(project_name_of(x->name), project);
-        if (own && !x->through_shares) {
-            x->through_shares = THROUGH_SHARES_NO; /* This ends a cycle. */
-            if (changes_through_shares(m, x, depth + 1, scratch))
-                x->through_shares = THROUGH_SHARES_YES;
-        }
-        if (own ? x->through_shares == THROUGH_SHARES_NO : !owner_decides(m, x, project, scratch))
+        if (own ? !yields(m, x, depth + 1, scratch)
+                : !owner_decides(m, x, project, depth + 1, scratch))
             return false;
     }
     return true;
@@ -70,5 +84,5 @@ static bool changes_through_shares(struct impact *m, const struct impact_value *
 
 bool guard_yields_to_owner(struct impact *m, const struct impact_value *v, struct arena *scratch)
 {
-    return changes_through_shares(m, v, 0, scratch);
+    return changes_through_shares(m, v, project_name_of(v->name), 0, scratch);
 }
