@@ -216,6 +216,20 @@ class ConfigTest(Case):
             409, "project_conflict", owner, "POST", "projects/lax/shares",
             self.body("config", name="rate")))
 
+    def test_a_project_that_passes_a_value_on_does_not_replace_the_review(self):
+        source = Team(self.root, "source", review=[])
+        owner, write = source.rest["owner"], "config/source/rate?environment=prod"
+        owner.put(write, dict(value="1"))
+        for reader in ("shop", "billing"):
+            owner.post(source.path + "/shares", self.body("config", reader, "rate"))
+        self.shop.publish(self.change(self.theirs, "${source/rate}", "prod"))
+        self.refer()
+        owner.delete(source.path + "/shares?kind=config&name=rate&with=shop&force=true")
+        self.refused(409, "guard_approvals", owner, "PUT", write, dict(value="2"))
+        self.root.put(source.path, dict(review=["prod"]))
+        source.publish(self.change("source/rate", "3", "prod"))
+        self.assertEqual(self.resolved(self.billing.rest["prod"], "prod"), "in 3")
+
     def test_a_reader_with_git_as_its_review_does_not_block_the_owner(self):
         coded = Team(self.root, "coded")
         self.share("config", "coded")
@@ -319,6 +333,23 @@ class OwnEnvironmentTest(Case):
             self.assertIn("in environment billing.pr-1", self.refused(
                 409, "project_conflict", self.owner, "DELETE", self.share_path(kind)))
         self.owner.expect(409, "DELETE", "config/%s?environment=staging" % self.theirs)
+        self.refused(409, "referred", self.owner, "DELETE", self.secret("staging"))
+        self.refused(409, "referred", self.owner, "PUT", self.secret("staging"),
+                     dict(data=dict(other="x")))
+        self.owner.delete(self.secret("dev"))
+
+    def test_a_permanent_one_is_told_what_it_cannot_get(self):
+        team = Team(self.root, "told")
+        self.put_secrets()
+        self.share("secret", "told")
+        team.rest["developer"].set_config("told/a", self.secret_ref, "staging")
+        add = (0, "environment", "add", "--parent", "staging")
+        self.assertEqual(self.cli(team, "owner").expect(*add, "pr-2", "--ttl", "1h").stderr, "")
+        self.assertIn("cannot start with " + self.secret_ref,
+                      self.cli(team, "owner").expect(*add, "qa").stderr)
+        team.rest["developer"].set_config("told/a", "plain", "told.qa")
+        self.assertNotIn("missing_secrets",
+                         team.rest["owner"].post(team.path + "/keys", dict(environment="qa")))
 
     def test_a_name_gives_no_access(self):
         small = Team(self.root, "small", environments=["dev"], review=[])
@@ -384,6 +415,38 @@ class SegmentTest(Case):
         self.billing.rest["dev"].expect(403, "GET", "segments/shop.private")
         self.assertIn("uses the segment shop.vip", self.refused(
             409, "project_conflict", self.owner, "DELETE", self.share_path("segment", name="vip")))
+        self.assertIn("still evaluates", self.owner.delete(
+            self.share_path("segment", name="vip") + "&force=true")["warning"])
+        self.billing.rest["dev"].expect(403, "GET", "segments/shop.vip")
+        self.assertTrue(self.evaluate("bob"))
+
+
+class LimitsTest(Case):
+    def test_owners_and_shares(self):
+        projects = ["p%d" % i for i in range(100)]
+        for project in projects:
+            self.root.put("projects/" + project, dict(environments=["dev"]))
+            self.root.set_config(project + "/a", "1", "dev")
+            self.root.post("projects/%s/shares" % project, self.body("config", name="a"))
+        names = ["c%d" % i for i in range(11)]
+        for name in names:
+            self.owner.set_config("shop/" + name, "1", "dev")
+
+        def refusal(reader):
+            return self.refused(409, "project_conflict", self.owner, "POST", "projects/shop/shares",
+                                self.body("config", reader, "c10"))
+        self.assertIn("at most 100 projects", refusal("billing"))
+        for project in projects:
+            for name in names[:10]:
+                self.share("config", project, name)
+        self.assertIn("at most 1,000 shares", refusal("p0"))
+        self.share("config", "p0", "c0")  # Repeating one needs no room.
+        self.owner.delete(self.share_path("config", "p0", "c0"))
+        self.share("config", "p0", "c10")
+        for key in self.root.get(self.billing.path)["keys"]:
+            self.root.delete(self.billing.path + "/keys?key=" + key["name"])
+        self.root.delete(self.billing.path)
+        self.assertNotIn("billing", json.dumps(self.root.get("projects/p99/shares")))
 
 
 class ServicesTest(Case):

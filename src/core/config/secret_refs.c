@@ -70,12 +70,24 @@ struct span secret_ref_path(const struct kv *kv, struct span name_space, struct 
                : secret_inherited_path(kv, name_space, own, arena);
 }
 
+/* Returns the own environments of the secret's project, and of those with which it is shared. */
+static struct environment_names list_own_environments(const struct kv *kv, struct span owner,
+                                                      struct span name, struct arena *arena)
+{
+    struct environment_names all = { NULL, 0 };
+    struct shares given = shares_given(kv, owner, arena);
+    for (size_t i = 0; i < given.n; i++)
+        if (given.items[i].kind == SHARE_SECRET && span_equal(given.items[i].name, name))
+            all = environment_add_own(kv, all, given.items[i].reader, arena);
+    return environment_add_own(kv, all, owner, arena);
+}
+
 struct environment_names secret_list_readers(const struct kv *kv, const struct secret_loss *loss,
                                              struct arena *arena)
 {
     struct span name = loss->path, folder = span_cut(&name, '/');
     struct span reference = ARENA_JOIN(arena, SPAN(SECRET_ENV_FOLDER), name);
-    struct own_environments own = own_environments_list(kv, loss->name_space, arena);
+    struct environment_names own = list_own_environments(kv, loss->name_space, name, arena);
     struct environment_names readers = { ARENA_ARRAY(arena, struct span, own.n + 1), 0 };
     struct span inherited = path_in_parent(kv, loss->name_space, loss->path, arena);
     /* A preview that loses its own secret goes back to its parent's. */
@@ -83,10 +95,9 @@ struct environment_names secret_list_readers(const struct kv *kv, const struct s
         return readers;
     if (!own_environment_exists(kv, own_environment_name(loss->name_space, folder, arena)))
         readers.items[readers.n++] = folder;
-    for (const struct own_environment *e = own.items; e < own.items + own.n; e++)
-        if (span_equal(secret_ref_path(kv, loss->name_space, reference, e->name, arena),
-                       loss->path))
-            readers.items[readers.n++] = e->name;
+    for (const struct span *e = own.items; e < own.items + own.n; e++)
+        if (span_equal(secret_ref_path(kv, loss->name_space, reference, *e, arena), loss->path))
+            readers.items[readers.n++] = *e;
     return readers;
 }
 
@@ -579,15 +590,23 @@ struct lack_search {
     struct span *names;
 };
 
+/* Another project's secret is listed as its whole reference, where no share can provide it. */
 static void note_lack(void *context, const struct reference *r)
 {
     struct lack_search *s = context;
-    if (!r->secret || !span_equal(r->name_space, s->project) ||
-        !span_starts(r->key, SPAN(SECRET_ENV_FOLDER)) || s->found.n == MISSING_SECRETS_MAX)
+    if (!r->secret || !span_starts(r->key, SPAN(SECRET_ENV_FOLDER)) ||
+        s->found.n == MISSING_SECRETS_MAX)
         return;
-    struct span name = span_from(r->key, strlen(SECRET_ENV_FOLDER));
+    bool is_own = span_equal(r->name_space, s->project);
+    struct span name = is_own ? span_from(r->key, strlen(SECRET_ENV_FOLDER))
+                              : ARENA_JOIN(s->arena, SPAN("${"), r->text, SPAN("}"));
     if (project_has(s->found, name))
         return;
+    if (!is_own) {
+        if (!project_shared_folder(s->kv, s->environment, s->arena).len)
+            s->names[s->found.n++] = name;
+        return;
+    }
     struct span path = secret_ref_path(s->kv, s->project, r->key, s->environment, s->arena);
     if (!has_secret(s->kv, s->project, path, s->arena))
         s->names[s->found.n++] = arena_copy(s->arena, name);

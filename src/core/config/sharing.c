@@ -378,8 +378,10 @@ enum err sharing_plan_end(const struct config_callbacks *world, const struct kv 
                                  "first, or break it with --force or ?force=true",
                                  SPAN_ARG(s->reader), what, use));
     if (use)
-        out->warning = arena_format(arena, "project %.*s still refers to %s %s, and cannot read it",
-                                    SPAN_ARG(s->reader), what, use);
+        out->warning = arena_format(
+            arena, "project %.*s still refers to %s %s, and cannot read it%s", SPAN_ARG(s->reader),
+            what, use,
+            s->kind == SHARE_SEGMENT ? "; the server still evaluates those flags with it" : "");
     bool keeps_record = use && s->kind != SHARE_SECRET;
     out->txn = build_txn(
         world, kv, s,

@@ -98,8 +98,17 @@ void cli_print_missing_secrets(const json_t *answer)
     const json_t *missing = json_object_get(answer, "missing_secrets");
     struct buf names;
     buf_open(&names, &cli_heap);
-    for (size_t i = 0; i < json_array_size(missing); i++)
-        buf_format(&names, "%s%s", i ? ", " : "", json_string_value(json_array_get(missing, i)));
+    for (size_t i = 0; i < json_array_size(missing); i++) {
+        const char *name =
+            terminal_escape_single_line(json_string_value(json_array_get(missing, i)));
+        if (strstr(name, "${"))
+            cli_error(EXIT_DONE,
+                      "warning: the application cannot start with %s, because this environment "
+                      "gets no shared secrets; give its config another value here",
+                      name);
+        else
+            buf_format(&names, "%s%s", names.len ? ", " : "", name);
+    }
     if (names.len)
         cli_error(EXIT_DONE,
                   "warning: the application cannot start until these secrets exist: %.*s; add each "
