@@ -26,6 +26,8 @@ class ExpiredKeys(ProjectTest):
             owner.post(keys, dict(environment="dev", name="k%d" % i, ttl_s=3600))
         self.wait_for_expiry(short)
         before = self.names(team)
+        owner.expect(409, "POST", keys, dict(environment="dev", name="k0"))
+        self.assertEqual(self.names(team), before)
         owner.post(keys, dict(environment="dev", name="next"))
         self.assertEqual(self.names(team), before - {"short"} | {"next"})
         self.root.expect(404, "GET", "users/" + short["user"])

@@ -13,8 +13,9 @@ static bool has_expired(const struct account *a, int64_t now_ms)
 }
 
 /* Finds an expired key that is in the way of the new one: one that it would replace, or any if the
- * project is full. */
-static const struct project_key *find_expired_key(struct project_call *c, struct account *a)
+ * project is full and the name is free. */
+static const struct project_key *find_expired_key(struct project_call *c, bool is_taken,
+                                                  struct account *a)
 {
     const struct project_request *asked = c->asked;
     struct node *node = c->request.call->node;
@@ -26,7 +27,7 @@ static const struct project_key *find_expired_key(struct project_call *c, struct
         struct account one;
         bool replaces = span_equal(k->name, asked->key) && k->role.kind == asked->role.kind &&
                         span_equal(k->role.environment, asked->role.environment);
-        if ((replaces || (!found && n >= PROJECT_KEYS_MAX)) &&
+        if ((replaces || (!found && !is_taken && n >= PROJECT_KEYS_MAX)) &&
             account_read(kv_value(k->account), c->arena, &one) == ERR_OK &&
             has_expired(&one, loop_wall_ms(node->loop)) && !(replaces && one.disabled)) {
             found = k;
@@ -38,10 +39,10 @@ static const struct project_key *find_expired_key(struct project_call *c, struct
 
 /* A command deletes one user at most, so the expired key goes in a write of its own. That is the
  * server's write, because the caller need not be allowed to remove the key. */
-static bool remove_expired_key(struct project_call *c)
+static bool remove_expired_key(struct project_call *c, bool is_taken)
 {
     struct account a;
-    const struct project_key *k = find_expired_key(c, &a);
+    const struct project_key *k = find_expired_key(c, is_taken, &a);
     if (!k)
         return false;
     struct access_request removal = { .verb = ACCESS_ACCOUNT_DELETE,
@@ -71,9 +72,10 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, str
                                  arena_format(c->arena,
                                               "%.*s is not one of the project's environments",
                                               SPAN_ARG(asked->role.environment)));
-    if (remove_expired_key(c))
+    bool is_taken = has_account || auth_who(c->machine->auth, goal->user);
+    if (remove_expired_key(c, is_taken))
         return ERR_OK;
-    if (has_account || auth_who(c->machine->auth, goal->user))
+    if (is_taken)
         return project_call_fail(
             c, ERR_PROJECT_CONFLICT,
             arena_format(c->arena,
