@@ -12,7 +12,7 @@ class Share(Step):
     project: str
     kind: str
     name: str
-    weight, previews = 0.5, True
+    weight = 0.5
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
