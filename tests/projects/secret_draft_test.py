@@ -163,6 +163,20 @@ class SecretDrafts(ProjectTest):
         self.assertEqual(self.cli("approver", "secret", "get", "a", "-e", "canary").stdout,
                          "key=%s\n" % VALUE)
 
+    def test_a_later_environment_of_the_same_name_does_not_get_it(self):
+        self.cli("owner", "environment", "add", "brief", "--parent", "prod")
+        read = self.approver.post("txn?as=draft", [self.item(path="brief/a")])
+        draft = "drafts/%d" % read["id"]
+        self.shop.rest["owner"].delete("projects/shop/environments?name=brief")
+        self.cli("developer", "environment", "add", "brief", "--parent", "dev", "--ttl", "1h")
+        self.approver.expect(400, "PUT", draft, dict(changes=read["changes"]))
+        self.assertIn("propose it again", self.refused(409, "draft_state", self.developer, "POST",
+                                                       draft + ":publish", {}))
+        self.developer.expect(404, "GET", "secrets/brief/a?namespace=shop")
+        draft = self.propose(self.item(path="brief/a"))
+        self.cli("developer", "environment", "add", "brief", "--parent", "dev", "--ttl", "2h")
+        self.developer.post(draft + ":publish", {})
+
     def test_what_cannot_work_is_refused(self):
         self.approver.put(self.path, dict(data=dict(used="x")))
         self.shop.publish(dict(key="shop/" + self.name, environment="prod",

@@ -30,13 +30,27 @@ bool draft_holds_secrets(const struct kv *kv, int64_t id, struct arena *arena)
     return find_values(kv, id, arena) != NULL;
 }
 
+/* A value that was proposed for a removed environment must not reach a later one of the same name,
+ * where other people may reveal it. */
+static bool has_newer_environment(const struct kv *kv, const struct draft *d, struct span key,
+                                  struct arena *arena)
+{
+    struct project p;
+    const struct project_environment *e = secret_find_environment(kv, key, arena, &p);
+    return e && e->own &&
+           kv_create_revision(kv_get(kv, own_environment_key(e->name, arena), 0)) >
+               d->record->mod_revision;
+}
+
 static bool find_held(const struct kv *kv, const struct draft *d, struct span key,
                       struct arena *arena, struct held_secret *out)
 {
-    const struct kv_version *v = d ? find_values(kv, d->id, arena) : NULL;
+    if (!d)
+        return false;
+    const struct kv_version *v = find_values(kv, d->id, arena);
     for (struct span rest = v ? kv_value(v) : SPAN_NONE; held_secret_next(&rest, out);)
         if (span_equal(out->key, key))
-            return true;
+            return !has_newer_environment(kv, d, key, arena);
     return false;
 }
 
