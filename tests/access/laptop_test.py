@@ -6,7 +6,8 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from lib.node import Node, confman_only
+from lib.http_client import b64
+from lib.node import Node, confman_only, wait_until
 from lib.projects import Team, add_user, enable_auth
 
 PERSON = {"x-confman-login": "session"}
@@ -55,6 +56,27 @@ class Laptop(unittest.TestCase):
         self.root.post("logout", {}, token=tokens["kept"])
         self.restart()
         self.root.expect(401, "GET", "projects", token=tokens["kept"])
+
+    def test_a_logout_deletes_the_record_which_could_outlast_its_revocation(self) -> None:
+        def records() -> int:
+            prefix = dict(key=b64("confman/login/"), range_end=b64("confman/login0"))
+            return int(self.root.post("/v3/kv/range", prefix).get("count", 0))
+        kept, ended = self.log_in("root"), self.log_in("root")
+        wait_until(lambda: records() == 2, 20, "the records")
+        self.root.post("logout", {}, token=ended)
+        wait_until(lambda: records() == 1, 20, "the deletion of the record")
+        self.restart()
+        self.root.get("projects", token=kept)
+
+    def test_a_shorter_lifetime_counts_from_the_login(self) -> None:
+        token = self.log_in("root")
+        self.root.put("config/after", dict(value="the record"))
+        self.node.args += ["--auth-token-ttl", "2"]
+        self.restart()
+        # Any use of the token would prolong it.
+        wait_until(lambda: self.node.rest.metric("confman_tokens") == 0, 20, "the login's end")
+        self.restart()
+        self.root.expect(401, "GET", "projects", token=token)
 
     def test_disabling_authentication_ends_a_login_for_good(self) -> None:
         token = self.log_in("root")

@@ -156,6 +156,14 @@ class Keys(BoundTest):
         self.shop.rest["approver"].post(draft + ":approve", {})
         owner.post(draft + ":publish", {})
 
+    def test_who_may_add_a_previews_key_cannot_bind_it(self) -> None:
+        for who in "developer", "ci":
+            client, key = self.shop.rest[who], dict(name="of-" + who, environment="of-" + who)
+            client.post("projects/shop/environments",
+                        dict(name=key["environment"], parent="dev", ttl_s=3600))
+            client.expect(403, "POST", "projects/shop/keys", dict(key, issuer="k8s", subject=who))
+            client.post("projects/shop/keys", key)
+
     def test_a_bad_binding_changes_nothing(self) -> None:
         name, _ = self.bind()
         before = self.root.get("projects/shop")

@@ -26,7 +26,6 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "cli/client.h"
-#include "cli/client.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"

@@ -4,7 +4,6 @@
  * logins with the same user and password share one check, but each wrong one counts as a
  * failure. */
 #include "node/identity/people/people.h"
-#include "node/identity/people/people.h"
 #include "api/rest/access/access.h"
 #include <stdio.h>
 #include <unistd.h>
