@@ -104,7 +104,7 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	}
 	c.stream = &stream{client: client, kind: "view", cacheFile: spec.CacheFile, query: l.query,
 		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
-		subject: subject + " in environment " + client.environmentName(), giveUp: giveUpFor(ctx)}
+		subject: subject + " in " + client.environmentName(), giveUp: giveUpFor(ctx)}
 	client.mu.Lock()
 	err := c.stream.start()
 	client.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strings"
 	"time"
 )
 
@@ -17,7 +18,7 @@ func startFlags(ctx context.Context, c *Client) *Flags {
 		status: FlagStatus{FlagsMissing, errors.New("no server has answered yet")}}
 	s := &stream{client: c, kind: "flags", query: f.query, handle: f.onFlags, ended: f.onEnd,
 		fallback: f.startFromCache, report: c.report, cacheFile: f.cache().path,
-		subject: "the flags in environment " + c.environmentName(),
+		subject: "the flags in " + c.environmentName(),
 		giveUp:  time.Now().Add(c.options.Timeout)}
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(s.giveUp) {
 		s.giveUp = giveUpFor(ctx)
@@ -149,7 +150,8 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 	case set != nil && set.Remote:
 		f.answered(invalid)
 	case set == nil || triedAll: // Another member may still send the flags that are in use.
-		f.replace(&flagSet{Name: f.client.environmentName(), Remote: true}, invalid)
+		name := strings.TrimPrefix(f.client.environmentName(), "environment ")
+		f.replace(&flagSet{Name: name, Remote: true}, invalid)
 	}
 	s.settle(nil)
 	return true

@@ -129,13 +129,15 @@ func (c *Client) token() string {
 	return c.options.Token
 }
 
-// environmentName is the environment in messages.
+// environmentName is the environment in messages. A key may have any name, which does not show it.
 func (c *Client) environmentName() string {
-	label := c.environmentLabel()
-	if _, name, _ := strings.Cut(label, "--"); strings.HasPrefix(label, "key:") {
-		return name
+	if c.options.Environment == "" && claimsOf(c.token()).Sub != "" {
+		return "the token's environment"
 	}
-	return label
+	if label := c.environmentLabel(); !strings.HasPrefix(label, "key:") {
+		return "environment " + label
+	}
+	return "the key's environment"
 }
 
 // environmentLabel is the environment in cache files. If the server chooses it, the label names a

@@ -90,8 +90,11 @@ func (o *Options) setProject() error {
 	if saved == nil {
 		return nil
 	}
-	o.Endpoints, o.InsecureSkipVerify = strings.Split(saved.Endpoint, ","), saved.SkipVerify
-	o.CACert, o.Cert, o.Key = saved.CACert, saved.Cert, saved.Key
+	o.Endpoints, o.Cert, o.Key = strings.Split(saved.Endpoint, ","), saved.Cert, saved.Key
+	// A login without TLS settings may rely on the variables, so it must not switch TLS off.
+	if saved.CACert != "" || saved.SkipVerify {
+		o.CACert, o.InsecureSkipVerify = saved.CACert, saved.SkipVerify
+	}
 	if saved.Token != "" {
 		o.TokenFunc = func(context.Context) (string, error) {
 			now := findLogin(endpoint)

@@ -69,6 +69,16 @@ func TestLoginIsOnlyForItsOwnServers(t *testing.T) {
 	equal(t, usesLogin(Options{Project: "shop", Endpoints: []string{"127.0.0.1:2"}}), false)
 	equal(t, usesLogin(Options{Project: "shop", Token: "key"}), false)
 	equal(t, usesLogin(Options{}), false)
+	secure := Options{Project: "shop", CACert: "ca.pem"}
+	equal(t, secure.setDefaults(), nil)
+	equal(t, secure.CACert, "ca.pem")
+}
+
+func TestKeysNameIsNotItsEnvironment(t *testing.T) {
+	client := newClient(Options{Token: "cmk_shop--web_1_x"})
+	equal(t, client.environmentName(), "the key's environment")
+	client.options.Token = "e30." + base64.RawURLEncoding.EncodeToString([]byte(`{"sub":"a"}`)) + ".x"
+	equal(t, client.environmentName(), "the token's environment")
 }
 
 func TestLockIsLostWhileItsRenewalHangs(t *testing.T) {

@@ -37,6 +37,10 @@ internal static class ProjectTests
             """);
         Settings With(ConfmanOptions options) =>
             new(options, name => name == "XDG_CONFIG_HOME" ? server.PathOf("") : null);
+        Equal(With(new() { Token = "e30.eyJzdWIiOiJhIn0.x" }).Owner.EnvironmentName,
+            "the token's environment");
+        LogIn("a:1", "first");
+        Equal(With(new() { Project = "shop", InsecureSkipTlsVerify = true }).Tls is null, false);
         LogIn("https://a:1", "first");
         Equal(With(new()).Credentials.Token, null);
         Equal(With(new() { Project = "shop", Token = "key" }).Credentials.Token, "key");

@@ -122,9 +122,11 @@ class Cluster {
     return { path, environment: this.environmentLabel(), project, subject, key };
   }
 
-  /** The environment, for messages. */
+  /** The environment, for messages. A key may have any name, which does not show it. */
   environmentName() {
-    return this.environmentLabel().replace(/^key:.*?--/, "");
+    const label = this.environmentLabel();
+    if (!this.settings.environment && this.cacheFile().subject) return "the token's environment";
+    return label.startsWith("key:") ? "the key's environment" : `environment ${label}`;
   }
 
   /** It names a project's key, so that no application starts with the cache file of another. */

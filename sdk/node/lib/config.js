@@ -66,7 +66,7 @@ class Config extends EventEmitter {
     this.#allItems = allItems;
     this.#stream = subscribe({
       kind: "view",
-      subject: () => `${this.#subject} in environment ${cluster.environmentName()}`,
+      subject: () => `${this.#subject} in ${cluster.environmentName()}`,
       cacheFile,
       items: () => this.#seen,
       query: () => ({ prefix, resolve: "true", runs: String(this.#revision) }),

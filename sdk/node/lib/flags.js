@@ -77,7 +77,7 @@ class Flags extends EventEmitter {
     });
     this.#stream = subscribe({
       kind: "flags",
-      subject: () => `the flags of environment ${cluster.environmentName()}`,
+      subject: () => `the flags of ${cluster.environmentName()}`,
       cacheFile: this.#cache.path,
       query: () => ({ topic: "flags", ...cluster.environmentQuery() }),
       handle: (update) => this.#onUpdate(update),

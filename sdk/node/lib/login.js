@@ -40,9 +40,10 @@ function withLogin(options, env, endpoint) {
     if (now?.token && now.endpoint === login.endpoint) token = now.token;
     return token;
   };
-  const { cacert, cert, key, insecure_skip_tls_verify: insecureSkipTlsVerify } = login;
-  return { ...options, endpoints: login.endpoint.split(","), token: token && renew, cacert, cert,
-    key, insecureSkipTlsVerify };
+  const { cacert, cert, key, insecure_skip_tls_verify: insecureSkipTlsVerify = false } = login;
+  // A login without TLS settings may rely on the variables, so it must not switch TLS off.
+  return { ...options, endpoints: login.endpoint.split(","), token: token && renew, cert, key,
+    ...(cacert || insecureSkipTlsVerify ? { cacert, insecureSkipTlsVerify } : {}) };
 }
 
 module.exports = { withLogin };

@@ -190,11 +190,11 @@ function connection(given, env, project) {
   const needsLogin = Boolean(project) && ![given.token, given.tokenFile, given.user, given.cert,
     env.CONFMAN_TOKEN, env.CONFMAN_TOKEN_FILE, env.CONFMAN_USER, env.CONFMAN_CERT].some(Boolean);
   const login = needsLogin ? withLogin(given, env, named?.[0]) : undefined;
-  const [options, variables] = login ? [login, {}] : [given, env];
-  const tls = tlsOptions(options, variables);
+  const options = login ?? given;
+  const tls = tlsOptions(options, env);
   const names = login?.endpoints ?? named ?? ["127.0.0.1:2379"];
   const endpoints = names.map((name) => parseEndpoint(name.trim(), Boolean(tls)));
-  return { ...credentials(options, variables), needsLogin, tls, endpoints };
+  return { ...credentials(options, login ? {} : env), needsLogin, tls, endpoints };
 }
 
 /** @param {Options} options @param {NodeJS.ProcessEnv} env */

@@ -8,6 +8,7 @@ const { test } = require("node:test");
 const { inspect } = require("node:util");
 const { createClient } = require("..");
 const { readCache, readSecrets, writeCache } = require("../lib/cache");
+const { Cluster } = require("../lib/cluster");
 const { resolveOptions } = require("../lib/options");
 const { createTestDouble } = require("../lib/testing");
 const { folder, scripted, view } = require("./scripted");
@@ -65,6 +66,8 @@ test("a login is used only with a project, for its own servers, and without a ke
     { CONFMAN_CONTEXT: "other" }, { CONFMAN_TOKEN: "key" }]) {
     assert.equal(resolveOptions({}, { ...env, ...other }).tokenSource, undefined);
   }
+  assert.ok(resolveOptions({}, { ...env, CONFMAN_INSECURE_SKIP_TLS_VERIFY: "true" }).tls);
+  assert.throws(() => resolveOptions({}, { ...env, CONFMAN_CACERT: `${home}/ca` }), /TLS file/);
   process.env.XDG_CONFIG_HOME = home;
   const client = createClient({ project: "shop", environment: "pr-1" });
   assert.deepEqual((await client.load()).current, { a: 1 });
@@ -73,6 +76,13 @@ test("a login is used only with a project, for its own servers, and without a ke
   assert.deepEqual(
     [headers.authorization, headers["x-confman-project"], headers["x-confman-environment"]],
     ["Bearer mine", "shop", "pr-1"]);
+});
+
+test("messages do not guess the environment of a key or a token", () => {
+  const nameFor = (token) => new Cluster(resolveOptions({ token }, {})).environmentName();
+  const jwt = `e30.${Buffer.from('{"sub":"pod"}').toString("base64url")}.x`;
+  assert.deepEqual(["cmk_shop--web_1_x", jwt, "other"].map(nameFor),
+    ["the key's environment", "the token's environment", "environment default"]);
 });
 
 test("the test double takes short names", async () => {

@@ -16,6 +16,24 @@ def jwt(expires_at):
     return f"e30.{claims.decode().rstrip('=')}.x"
 
 
+class LoginTest(Case):
+    def test_a_login_does_not_switch_tls_off(self):
+        folder = self.folder()
+        (folder / "confman").mkdir()
+        (folder / "confman/logins.json").write_text(json.dumps({"logins": [dict(
+            context="", addresses=[self.endpoint], endpoint=self.endpoint, token="mine", cacert="",
+            cert="", key="", insecure_skip_tls_verify=False)]}))
+        with mock.patch.dict(os.environ, XDG_CONFIG_HOME=str(folder)), confman.Client(
+                project="shop", insecure_skip_tls_verify=True) as client:
+            self.assertEqual(client._transport.credentials.authorization(), "Bearer mine")
+            self.assertTrue(client._transport.preferred.tls)
+
+    def test_messages_do_not_guess_the_environment_of_a_token(self):
+        claims = base64.urlsafe_b64encode(b'{"iss":"a","sub":"b"}').decode()
+        with confman.Client(token=f"e30.{claims}.x") as client:
+            self.assertEqual(client._session.environment, "of the token")
+
+
 class TokenTest(Case):
     def schedule(self, *steps):
         """A step is a time, the source's answer or None if it is not asked, and the result."""

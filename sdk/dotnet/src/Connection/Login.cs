@@ -34,8 +34,14 @@ internal sealed class Login(JsonElement entry, Func<Login?> findAgain)
         }
     }
 
-    public TlsFiles? CreateTls() => TlsFiles.Create(
-        Text("cacert"), Text("cert"), Text("key"), entry.IsTrue("insecure_skip_tls_verify"));
+    /// <summary>A login without TLS settings may rely on the configured ones.</summary>
+    public TlsFiles? CreateTls(string? caCert, bool skipsVerification)
+    {
+        bool skips = entry.IsTrue("insecure_skip_tls_verify");
+        return Text("cacert") is null && !skips
+            ? TlsFiles.Create(caCert, Text("cert"), Text("key"), skipsVerification)
+            : TlsFiles.Create(Text("cacert"), Text("cert"), Text("key"), skips);
+    }
 
     /// <summary>A newer login is taken only if it is for the same cluster.</summary>
     public Credentials CreateCredentials(TimeProvider clock)

@@ -20,8 +20,8 @@ internal sealed partial class Owner(string? option, string? environment, Credent
         environment ?? (KeyAccount is { } account ? "key:" + account : "default");
 
     /// <summary>The environment in messages. A key's name may not show it.</summary>
-    public string EnvironmentName =>
-        environment ?? (KeyAccount is null ? "default" : "the key's environment");
+    public string EnvironmentName => environment ?? (Subject != "" ? "the token's environment"
+        : KeyAccount is null ? "default" : "the key's environment");
 
     /// <summary>The issuer and subject of a JWT, which shows no environment, or else "".</summary>
     public string Subject => RenewedToken.ReadClaims(credentials.Token ?? "") is { } claims

@@ -52,9 +52,10 @@ internal sealed partial class Settings
         // A login replaces the endpoints, so that its token goes only to its own cluster.
         var login = NeedsLogin ? Login.Find(variables, endpoints?[0]) : null;
         Endpoints = SplitEndpoints(login?.Endpoint) ?? endpoints ?? ["127.0.0.1:2379"];
-        Tls = login is not null ? login.CreateTls() : TlsFiles.Create(
-            Read(options.CaCertFile, "CACERT"), cert, Read(options.KeyFile, "KEY"),
-            Switch(options.InsecureSkipTlsVerify, "INSECURE_SKIP_TLS_VERIFY"));
+        string? caCert = Read(options.CaCertFile, "CACERT");
+        bool skips = Switch(options.InsecureSkipTlsVerify, "INSECURE_SKIP_TLS_VERIFY");
+        Tls = login is not null ? login.CreateTls(caCert, skips)
+            : TlsFiles.Create(caCert, cert, Read(options.KeyFile, "KEY"), skips);
         Credentials = login?.CreateCredentials(Clock) ?? Credentials.Create(
             token, tokenFile, user, Read(options.PasswordFile, "PASSWORD_FILE"), options);
         Owner = new(Project, Environment, Credentials);

@@ -91,7 +91,10 @@ class BaseClient:
         needs_login = bool(project) and not (credentials.is_given or cert)
         if needs_login and (login := _login.find_login(endpoints)):
             credentials = Credentials(_login.LoginTokens(login, endpoints) if login.token else None)
-            endpoints, _, cacert, cert, key, insecure = login
+            endpoints, cert, key = login.endpoint, login.cert, login.key
+            # A login without TLS settings may rely on the variables, so it leaves TLS on.
+            if login.cacert or login.insecure_skip_tls_verify:
+                cacert, insecure = login.cacert, login.insecure_skip_tls_verify
         parsed = _options.parse_endpoints(endpoints or "127.0.0.1:2379",
                                           bool(cacert or cert or key or insecure))
         tls = any(endpoint.tls for endpoint in parsed)

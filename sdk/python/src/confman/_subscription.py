@@ -46,7 +46,9 @@ class Session:
     @property
     def environment(self) -> str:
         """For messages, after the word "environment"."""
-        label = self.owner().environment
+        label, _, subject = self.owner()
+        if subject and not self.selection:
+            return "of the token"
         return "of the key" if label.startswith("key:") else label
 
 

@@ -40,9 +40,12 @@ final class Login {
         if (login == null) {
             return options;
         }
-        Options result = options
-                .insecureSkipTlsVerify(login.path("insecure_skip_tls_verify").asBoolean());
-        for (String name : new String[] {"endpoint", "cacert", "cert", "key"}) {
+        String authority = login.path("cacert").asText();
+        boolean skips = login.path("insecure_skip_tls_verify").asBoolean();
+        // A login without TLS settings may rely on the variables, so it must not switch TLS off.
+        Options result = authority.isEmpty() && !skips ? options
+                : options.insecureSkipTlsVerify(skips).with("cacert", authority);
+        for (String name : new String[] {"endpoint", "cert", "key"}) {
             result = result.with(name, login.path(name).asText());
         }
         token = login.path("token").asText();

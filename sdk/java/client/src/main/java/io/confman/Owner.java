@@ -60,6 +60,9 @@ final class Owner {
 
     /** Returns the environment for messages. A key may have any name, which does not show it. */
     String environmentName() {
+        if (!options.has("environment") && !subject().isEmpty()) {
+            return "the token's environment";
+        }
         String label = environmentLabel();
         return label.startsWith(KEY_LABEL) ? "the key's environment" : label;
     }

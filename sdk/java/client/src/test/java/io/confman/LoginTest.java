@@ -46,6 +46,19 @@ class LoginTest {
     }
 
     @Test
+    void itDoesNotSwitchTlsOff() throws Exception {
+        logIn("a:1", "first");
+        assertEquals(List.of("https://a:1"),
+                complete(SHOP.with("cacert", "ca.pem")).parsedEndpoints());
+    }
+
+    @Test
+    void messagesDoNotGuessTheEnvironmentOfAToken() {
+        assertEquals("the token's environment",
+                new Owner(SHOP, () -> "e30.eyJzdWIiOiJhIn0.x").environmentName());
+    }
+
+    @Test
     void itNeedsAProjectAndNoOtherCredential() {
         assertTrue(Login.appliesTo(SHOP));
         assertFalse(Login.appliesTo(SHOP.project(null)));
