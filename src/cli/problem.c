@@ -107,6 +107,9 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
     const char *help = json_string_value(json_object_get(problem, "help"));
     if (help)
         cli_error(EXIT_DONE, "%s", help);
+    if (jsonr_get_bool(problem, "works_in_emergency"))
+        cli_error(EXIT_DONE, "if it cannot wait, add --emergency REASON; a second person then "
+                             "reviews it afterwards");
     /* The hint for a denial is about root's grants, which a project's members do not need. */
     if (help && !way[0] && code && strcmp(code, "permission_denied") == 0 &&
         !json_object_get(problem, "obstacle"))
@@ -118,9 +121,6 @@ static void print_next_step(const struct options *o, const json_t *problem, cons
         cli_print_server_error_hint(o, jsonr_get_string(problem, "obstacle"), detail);
     else if (!cli_print_working_command(o, way))
         cli_print_server_error_hint(o, strcmp(way, "draft") ? code : "guard_approvals", detail);
-    if (jsonr_get_bool(problem, "works_in_emergency"))
-        cli_error(EXIT_DONE, "if it cannot wait, add --emergency REASON; a second person then "
-                             "reviews it afterwards");
 }
 
 /* Explains why a server has not understood a request, if it is too old for this program. */

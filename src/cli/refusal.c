@@ -79,8 +79,6 @@ static const struct {
     { "put get del", ERR_PERMISSION_DENIED,
       "this command works on raw keys; for configs, use `confman config`. `confman whoami` shows "
       "your roles; root grants more with `confman role grant`" },
-    { "environment/get environment/delete", ERR_NOT_FOUND,
-      "for a project's own environments, use `confman environment list` and `environment remove`" },
     { "promote", ERR_CONFIG_NOT_FOUND,
       "name a flag with --flag NAME; without names, promote lists what differs" },
     { "project/rollback", ERR_GUARD_APPROVALS,

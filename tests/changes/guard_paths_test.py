@@ -121,7 +121,7 @@ class PathsTest(Base):
             delete = channel.unary_unary("/confman.v1.Configs/Delete")
             with self.assertRaises(grpc.RpcError) as refusal:
                 delete(bytes([10, len(key)]) + key, timeout=SECONDS)
-        self.assertIn("approvals", refusal.exception.details())
+        self.assertIn("needs a review", refusal.exception.details())
         self.assertEqual(self.value("a"), 1)
 
     @pytest.mark.check

@@ -111,7 +111,7 @@ class Ways(ProjectTest):
                 ("", f"config set k 3 {user}:pw", f"{user} -e prod --draft"),
                 ("developer", "config set u db://a:pw@host", "repeat the command with --draft"),
                 ("developer", "rollout start k 3", "with --rollout in waves"),
-                ("viewer", "config set k 3", "project member add`")):
+                ("viewer", "config set k 3", "owners: advice-owner")):
             printed = self.sh(who, f"confman {line} -e prod", 1).stderr
             self.assertRegex(printed, re.escape(ending) + "(; see .*)?\n$")
             self.assertNotRegex(printed, ":pw|" + re.escape(token))

@@ -46,7 +46,8 @@ EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}", "/v1/rotations/{path}", "/v1/d
 # These fields are writable or refused on purpose, or appear only in the response to a write or
 # to ?summary=true.
 NOT_READ_ONLY = {"change_log", "secret", "template_hash", "created", "warning", "summary",
-                 "other_permissions", "project", "description"}
+                 "other_permissions", "project", "description", "emergencies", "git_review",
+                 "git_key"}
 HEADER = ("-H", "X-Confman-Environment: prod")
 
 

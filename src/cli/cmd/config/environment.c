@@ -69,7 +69,7 @@ static const struct cli_verb environment_verbs[] = {
     { "list", VERB_READS, .method = "GET", .path = "/v1/environments", .print = print,
       .names = { .kind = NAMES_FULL }, .prepare = own_environment_route_list,
       .text = "list environments with their parents; in a project, only its environments" },
-    { "add [NAME]", VERB_WRITES, .method = "POST", .path = "/v1/projects",
+    { "add [NAME]", VERB_WRITES, .method = "POST", .path = "/v1/projects/$1/environments",
       .body = "{name=$1, parent, ttl_s=--ttl, personal}", .names = { .kind = NAMES_FULL },
       .prepare = own_environment_write_new, .print = own_environment_print_new,
       .text = "add an environment to the project. A permanent one needs an owner; a short-lived or "

@@ -61,8 +61,10 @@ static void follow_record(struct node *n, const struct kv_version *record)
     if (o &&
         !(valid && span_equal(o->record.url, i.url) && span_equal(o->record.audience, i.audience)))
         unregister(o);
+    if (!valid)
+        return;
     o = o ? o : find_free(n, OIDC_REGISTERED, OIDC_TRIALS);
-    if (o && valid)
+    if (o)
         configure(o, &i, record->mod_revision);
 }
 
