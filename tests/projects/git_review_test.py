@@ -164,6 +164,14 @@ class PipelineTest(Case):
         self.assertEqual((last["applied"], last.get("draft"), self.value("shop/a", "dev")),
                          (True, None, 3))
 
+    def test_a_value_that_moves_to_default_stays_until_it_arrives(self):
+        team = Team(self.root, "moved")
+        team.rest["ci"].post("apply", files("moved", dev=1))
+        body = dict(files("moved", default=1, staging=2), owns=dict(configs=["*"]))
+        done = team.rest["ci"].post("apply?as=draft", body)
+        self.assertEqual((done["without_review"], self.value("moved/a", "dev")), (["staging"], 1))
+        self.assertEqual(len(team.rest["ci"].get("drafts/%d" % done["draft"])["changes"]), 2)
+
     def test_nothing_is_written_if_the_draft_would_be_refused(self):
         team = Team(self.root, "whole")
         team.rest["owner"].put("schemas/whole/a", dict(maximum=5))

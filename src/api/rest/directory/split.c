@@ -37,6 +37,23 @@ static bool waits_for_draft(struct splitter *s, struct span key)
     return s->last_waits;
 }
 
+/* A deletion uncovers the inherited value, so it waits if a change of that value does. */
+static bool uncovers_waiting_value(struct splitter *s, const struct change *x)
+{
+    struct span environment = environment_of(s, x->key), sources[ENVIRONMENT_LEVELS_MAX + 1];
+    struct span rest = span_from(x->key, KEYS_RESERVED.len), kind = span_cut(&rest, '/');
+    struct arena *arena = &s->d->scratch;
+    size_t n =
+        x->deletes && environment.len ? project_sources(s->d->kv, environment, arena, sources) : 0;
+    for (size_t i = 1; i < n; i++) {
+        struct span key = ARENA_JOIN(arena, KEYS_RESERVED, kind, SPAN("/"), sources[i],
+                                     span_from(rest, environment.len));
+        if (change_set_find(&s->d->writes, key) && waits_for_draft(s, key))
+            return true;
+    }
+    return false;
+}
+
 /* Who asks for a draft of a directory without any reviewed value wants all of it reviewed. */
 static bool has_reviewed_value(struct splitter *s, const struct change_set *keys)
 {
@@ -61,7 +78,7 @@ bool directory_split(struct directory *d, struct directory_split *out)
     out->environments = ARENA_ARRAY(&d->arena, struct span, s.scope.n + 1);
     for (size_t i = 0; i < d->writes.n; i++) {
         const struct change *x = &d->writes.items[i];
-        bool waits = waits_for_draft(&s, x->key);
+        bool waits = waits_for_draft(&s, x->key) || uncovers_waiting_value(&s, x);
         struct span environment = environment_of(&s, x->key);
         environment = environment.len ? environment : SPAN("the schemas");
         *change_set_add_item(waits ? &out->rest : &out->direct, &d->arena) = *x;
