@@ -6,6 +6,7 @@ from lib.events import Events
 from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team
+from projects.git_review_test import files
 
 PASSWORD = "${secret:%s/@env/db#password}"
 
@@ -57,7 +58,9 @@ class OwnEnvironmentTest(ProjectTest):
         app = self.key("ci", "pr-1")
         self.assertEqual(app.get("document"), dict(password="of staging", workers=4))
         self.assertEqual(app.get(self.secret("pr-1"))["data"], dict(password="of staging"))
-        self.assertIn('"of staging"', app.expect(200, "GET", "/spring/%s/default" % self.name).text)
+        for profile in "default", "pr-1":
+            spring = app.expect(200, "GET", "/spring/%s/%s" % (self.name, profile))
+            self.assertIn('"of staging"', spring.text)
         self.assertTrue(app.post("/ofrep/v1/evaluate/flags/%s.new" % self.name, {})["value"])
         self.rest["ci"].set_config(self.name + "/workers", 1, "pr-1")
         self.assertEqual(app.get("document")["workers"], 1)
@@ -87,6 +90,21 @@ class OwnEnvironmentTest(ProjectTest):
         developer.set_config(self.name + "/b", "${%s/workers}" % self.name, "pr-1")
         developer.expect(409, "DELETE", other)
         developer.expect(409, "DELETE", "config/%s/workers?environment=staging" % self.name)
+
+    def test_common_config(self):
+        self.add("owner", "eu", "prod")
+        self.root.set_config("application/zone", "a", "prod")
+        self.team.publish(dict(key=self.name + "/zone", environment=self.name + ".eu",
+                               value="${application/zone}"))
+        path = "config/application/zone?environment=prod"
+        self.assertIn("refers to it", self.root.expect(409, "DELETE", path).text)
+        self.refused(409, "guard_approvals", self.root, "PUT", path, dict(value="b"))
+
+    def test_in_a_directory(self):
+        self.add("owner", "qa")
+        self.assertIn("write %s.qa for qa" % self.name, self.rest["ci"].expect(
+            400, "POST", "apply", files(self.name, qa=1)).text)
+        self.rest["ci"].post("apply", files(self.name, **{self.name + ".qa": 1}))
 
     def test_projects_do_not_meet(self):
         self.add("developer", "pr-1", ttl_s=3600)
@@ -191,6 +209,66 @@ class OwnEnvironmentTest(ProjectTest):
         app.expect(401, "GET", "document")
         self.assertEqual(self.key("ci", "pr-1").get("document"),
                          dict(password="of staging", workers=4))
+
+    def test_another_parent(self):
+        flag, environment = self.name + ".new", self.name + ".pr-1"
+        self.rest["developer"].set_config(self.name + "/workers", 1, "dev")
+        for parent, variant in ("staging", "on"), ("dev", "off"):
+            self.rest["developer"].put("flags/%s?environment=%s" % (flag, parent),
+                                       dict(FLAG, defaultVariant=variant))
+        self.add("ci", "pr-1", ttl_s=3600)
+        root = self.root.using()
+        root.key = root.login("root")
+        query = "prefix=%s/workers&environment=%s" % (self.name, environment)
+        changes, views = (self.stream(root, query + more) for more in ("", "&resolve=true"))
+
+        def arrives(value, messages):
+            self.assertTrue(any('"value": %d' % value in json.dumps(m) for m in messages))
+        self.assertTrue(any(m["type"] == "subscribed" for m in changes))
+        for parent, variant, workers in ("staging", "on", 4), ("dev", "off", 1):
+            self.add("ci", "pr-1", parent, ttl_s=3600)
+            app = self.key("ci", "pr-1")
+            self.assertEqual(app.post("/ofrep/v1/evaluate/flags/" + flag, {})["variant"], variant)
+            arrives(workers, views)
+            self.rest["developer"].set_config(self.name + "/workers", workers + 1, parent)
+            arrives(workers + 1, changes)
+            self.rest["ci"].delete(self.path + "?name=pr-1")
+
+    def test_drafts_outlast_it(self):
+        self.add("owner", "eu", "prod")
+        change = dict(key=self.name + "/x", environment=self.name + ".eu")
+        for value in 1, 2:
+            self.team.publish(dict(change, value=value))
+        number = self.rest["owner"].post("rollback?emergency=down",
+                                         dict(change, version="previous"))["emergency_draft"]
+        drafts = ["drafts/%d" % self.rest["developer"].post("drafts", dict(changes=[
+            dict(change, key=self.name + "/" + key, value=3)]))["id"] for key in "yz"]
+        self.rest["owner"].delete(self.path + "?name=eu&force=true")
+        listed = self.rest["viewer"].get("drafts?state=unreviewed")["items"]
+        self.assertEqual([d["id"] for d in listed], [number])
+        for client in self.shop.rest["owner"], self.rest["prod"]:
+            client.expect(403, "GET", drafts[0])
+        self.rest["approver"].post("drafts/%d:approve" % number, {})
+        self.rest["approver"].expect(range(400, 410), "POST", drafts[0] + ":publish", {})
+        for who, draft in zip(("developer", "approver"), drafts):
+            self.rest["viewer"].expect(403, "DELETE", draft)
+            self.rest[who].delete(draft)
+
+    def test_rollback_of_all(self):
+        self.add("ci", "pr-1", ttl_s=3600)
+        change = dict(key=self.name + "/a", environment="pr-1", value=1)
+        revision = self.rest["ci"].post("txn", [change])["revision"]
+        self.rest["ci"].delete(self.path + "?name=pr-1")
+        self.assertIn("stay removed", self.root.expect(
+            200, "POST", "rollback", dict(everything=True, revision=revision)).text)
+        self.add("ci", "pr-1", ttl_s=3600)
+        self.assertNotIn("a", self.key("ci", "pr-1").get("document"))
+
+    def test_unknown_finds_no_prod(self):
+        self.rest["prod"].register(self.name, port=1)
+        for environment in "personal", "expired":
+            laptop = self.inside("developer", **{"x-confman-environment": environment})
+            laptop.expect(403, "GET", "services/" + self.name)
 
     def test_expiry(self):
         first = self.rest["ci"].expect(201, "POST", self.path,

@@ -87,7 +87,7 @@ void rest_key_complete_call(const struct project_role *key, struct rest_call *ca
                             struct arena *arena)
 {
     if (call->route == ROUTE_SPRING && key->environment.len)
-        spring_replace_default_profile(call, arena_copy(arena, key->environment));
+        spring_complete_profiles(call, key->project, arena_copy(arena, key->environment));
     else if (call->route == ROUTE_FLAGS)
         flag_list_narrow(call, ARENA_JOIN(arena, key->project, SPAN(".")));
     else if (call->route == ROUTE_SUBSCRIBE && call->push->ask == PUSH_SUBSCRIBE)

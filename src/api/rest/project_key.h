@@ -23,4 +23,5 @@ int rest_route_of_path(struct span path); /* -1 if there is no such route */
 bool flag_selector_has_environment(const struct http_request *http);
 /* Limits a list of all flags to a prefix, and keeps the shared rules in the response. */
 void flag_list_narrow(struct rest_call *call, struct span prefix);
-void spring_replace_default_profile(struct rest_call *call, struct span environment);
+/* Puts the key's environment in place of the profile "default", and of its own short name. */
+void spring_complete_profiles(struct rest_call *call, struct span project, struct span environment);

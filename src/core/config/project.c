@@ -8,6 +8,7 @@
 #include "core/config/config_int.h"
 #include "core/config/secret_refs.h"
 #include "core/config/sharing.h"
+#include "core/project/own.h"
 #include "core/project/plan.h"
 #include "core/project/words.h"
 
@@ -23,6 +24,22 @@ enum project_role_kind config_project_role(const struct config_callbacks *world,
         (void)!config_authorize(world, &who);
     bool found = project_role_of(m->auth, who.author, project, &role);
     return found ? role.kind : PROJECT_ROLE_KINDS;
+}
+
+bool config_has_role_in_removed(const struct config_callbacks *world, struct span user,
+                                struct span key, enum project_role_kind least)
+{
+    struct change_subject s = change_subject_of(key);
+    const struct machine *m = world->machine;
+    struct arena arena;
+    if (!m || !span_contains(s.environment, SPAN(".")))
+        return false;
+    enum project_role_kind role = config_project_role(world, user, project_name_of(s.name));
+    arena_open(&arena, m->alloc);
+    bool has = role >= least && role <= PROJECT_CI &&
+               own_environment_is_gone(m->kv, s.environment, s.name, &arena);
+    arena_close(&arena);
+    return has;
 }
 
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key)

@@ -22,6 +22,11 @@ const char *project_explain_denial(const struct config_callbacks *world, struct 
 /* True if the user, or the caller if `user` is empty, has the role "ci" and no other in the project
  * that owns this store key. */
 bool config_user_is_ci_of(const struct config_callbacks *world, struct span user, struct span key);
+/* True if the key was in an own environment that is gone, and the user has at least this role in
+ * its project. The permissions there have ended, but the team must still be able to see its drafts,
+ * to delete them, and to review an emergency. */
+bool config_has_role_in_removed(const struct config_callbacks *world, struct span user,
+                                struct span key, enum project_role_kind least);
 
 /* True if `guard` is the name of a project's guard, `schema` that of one of the project's schemas,
  * and the caller is not an owner, whom the guard lets change them. */

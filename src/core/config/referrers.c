@@ -195,6 +195,9 @@ void dangling_find_references(struct dangling_refs_search *m, enum reference_kin
     for (size_t i = 0; i < heirs.n && m->looked <= REFERRERS_EXAMINED_MAX; i++)
         if (!span_equal(heirs.items[i], environment))
             check_environment(&t, heirs.items[i]);
+    heirs = links_list_own_readers(m->world->links, name, m->scratch);
+    for (size_t i = 0; i < heirs.n && m->looked <= REFERRERS_EXAMINED_MAX; i++)
+        check_environment(&t, heirs.items[i]);
 }
 
 bool dangling_search_is_incomplete(const struct dangling_refs_search *m)

@@ -487,6 +487,7 @@ void flagsets_flag_changed(struct flagsets *f, struct span key)
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n)
 {
     struct span shared = SPAN(FLAGSET_SHARED), records = SPAN(FLAGSET_ENVIRONMENTS);
+    struct span own = SPAN("confman/env-own/"); /* One can come back with another parent. */
     if (!f->first)
         return;
     for (size_t i = 0, flags = 0; i < n; i++) {
@@ -500,6 +501,8 @@ void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_
             environment_changed(f, span_from(key, shared.len), NULL);
         else if (span_starts(key, records))
             environment_changed(f, span_from(key, records.len), NULL);
+        else if (span_starts(key, own))
+            environment_changed(f, span_from(key, own.len), NULL);
     }
     arena_reset(&f->spare);
 }

@@ -337,6 +337,14 @@ enum err own_environment_plan_remove(const struct kv *kv, const struct auth *aut
     return ERR_OK;
 }
 
+bool own_environment_is_gone(const struct kv *kv, struct span environment, struct span name,
+                             struct arena *arena)
+{
+    struct span short_name = environment, project = span_cut(&short_name, '.');
+    return short_name.len && span_equal(project, project_name_of(name)) &&
+           project_exists(kv, project) && !environment_exists(kv, environment, arena);
+}
+
 /* ---- root's changes of the project ---- */
 
 const char *project_find_own_conflict(const struct kv *kv, struct span project,

@@ -27,6 +27,11 @@ enum err own_environment_plan_remove(const struct kv *kv, const struct auth *aut
                                      struct arena *arena,
                                      struct own_environment_plan *out) MUST_CHECK;
 
+/* True if `name` is that of a project's config or flag, and `environment` has the form of one of
+ * that project's own, but does not exist. */
+bool own_environment_is_gone(const struct kv *kv, struct span environment, struct span name,
+                             struct arena *arena);
+
 /* Returns why the project's own environments cannot stay with this record, or NULL. `after` is NULL
  * if the project is deleted. */
 const char *project_find_own_conflict(const struct kv *kv, struct span project,

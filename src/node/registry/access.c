@@ -1,6 +1,7 @@
 /* Decides which permissions the lookups and writes of the service discovery APIs need. */
 #include "node/registry/registry.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "core/project/project.h"
 #include "node/call/rest/project_key.h"
 #include "node/host/host.h"
@@ -14,6 +15,8 @@ struct span registry_default_namespace(struct call *call)
         !project_load(call->node->machine.kv, key.project, turn, &p))
         return SPAN(CATALOG_NS);
     struct span ns = project_service_namespace(call->node->machine.kv, &p, key.environment, turn);
+    /* A mistyped or expired environment must not get the instances of production. */
+    ns = ns.len ? ns : ascii_lower_copy(key.environment, turn);
     return ns.len ? arena_copy(&call->arena, ns) : SPAN(CATALOG_NS);
 }
 

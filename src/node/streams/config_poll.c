@@ -184,6 +184,8 @@ int64_t config_poll_last_change_revision(const struct config_poll *p,
         revision = newer(revision, kv, ranges[i]);
     for (size_t i = 0; i < result->read->keys.n; i++)
         revision = newer(revision, kv, (struct push_range){ .key = result->read->keys.items[i] });
+    struct push_range record = push_own_environment_range(&scope, &result->read->arena);
+    revision = record.key.len ? newer(revision, kv, record) : revision;
     return newer(revision > 1 ? revision : 1, kv, push_get_environments_range());
 }
 

@@ -167,12 +167,15 @@ static struct snapshot *snapshot_open(struct resolved_views *x,
     for (const struct read_config *c = r->configs.items; s->n < r->configs.n; c++)
         s->configs[s->n++] = (struct snapshot_config){ arena_copy(&s->arena, c->name), c->hash };
     size_t count = push_list_key_ranges(scope, &x->node->turn, ranges);
-    s->watchers = ARENA_ARRAY(&s->arena, struct watcher *, count + r->keys.n + 1);
+    s->watchers = ARENA_ARRAY(&s->arena, struct watcher *, count + r->keys.n + 2);
     for (size_t i = 0; i < count; i++)
         add_watcher(x, s, ranges[i]);
     for (size_t i = 0; i < r->keys.n; i++)
         add_watcher(x, s, (struct push_range){ r->keys.items[i], SPAN_NONE });
     add_watcher(x, s, push_get_environments_range());
+    struct push_range record = push_own_environment_range(scope, &x->node->turn);
+    if (record.key.len)
+        add_watcher(x, s, record);
     ring_move_to_end(&x->current, &s->link);
     map_set(&x->by_digest, digest, s);
     return s;

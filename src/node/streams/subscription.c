@@ -237,6 +237,9 @@ void subscription_add_view_watchers(struct node *n, struct view *v)
         add_view_watcher(n, v, ranges[i]);
     if (!v->scope->own)
         add_view_watcher(n, v, push_get_environments_range());
+    struct push_range record = push_own_environment_range(v->scope, &scratch);
+    if (!v->scope->own && record.key.len)
+        add_view_watcher(n, v, record);
     arena_close(&scratch);
     subscription_note_uncounted_view(n, v);
 }

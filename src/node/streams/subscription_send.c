@@ -185,6 +185,10 @@ static bool has_same_ancestry_since(const struct kv *kv, const struct delivery_s
 {
     enum { VERSIONS_MAX = 16 };
     const struct kv_version *versions[VERSIONS_MAX];
+    struct span own = s->own ? SPAN_NONE : push_own_environment_range(s, arena).key;
+    const struct kv_version *record = own.len ? kv_get(kv, own, 0) : NULL;
+    if (record && kv_create_revision(record) > revision)
+        return false;
     for (size_t i = 0; i < s->n_levels && !s->own; i++) {
         struct span key = ARENA_JOIN(arena, push_get_environments_range().key, s->levels[i]);
         size_t count = kv_versions(kv, key, 0, versions, VERSIONS_MAX);

@@ -10,7 +10,7 @@
 struct view {
     /* The subscribed keys; the view holds a counted reference to the scope. */
     struct delivery_scope *scope;
-    struct watcher *watchers[PUSH_RANGES_MAX + 1];
+    struct watcher *watchers[PUSH_RANGES_MAX + 2];
     size_t n_watchers;
     struct subscription *first;
     /* Caches the last encoded batch of history, so that the view's lagging subscribers can share

@@ -873,7 +873,8 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
         struct span key = kv_key(changes[i].now);
         if (!push_is_environment_key(key))
             continue;
-        struct span environment = span_from(key, push_get_environments_range().key.len);
+        struct span environment = span_from(key, KEYS_RESERVED.len);
+        span_cut(&environment, '/');
         for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
             next = s->next;
             if (!s->call->ended && inherits_from(s, environment))

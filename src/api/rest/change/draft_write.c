@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/config/project.h"
 #include "core/config/restore/emergency.h"
 #include "core/config/restore/secret_draft.h"
 #include "core/project/project.h"
@@ -291,7 +292,8 @@ struct hidden_draft {
 static bool may_see_key(const struct config_callbacks *world, struct span key)
 {
     return config_caller_may_read(world, key) ||
-           secret_draft_member_may(world, SPAN_NONE, key, false);
+           secret_draft_member_may(world, SPAN_NONE, key, false) ||
+           config_has_role_in_removed(world, SPAN_NONE, key, PROJECT_VIEWER);
 }
 
 /* Loads a draft. Returns false, and fills in `why`, if the caller is not allowed to read it. */

@@ -225,9 +225,14 @@ enum err rest_parse_spring_request(const struct http_request *http, struct arena
 }
 
 /* The environment takes the rank of "default", below the other profiles. */
-void spring_replace_default_profile(struct rest_call *call, struct span environment)
+void spring_complete_profiles(struct rest_call *call, struct span project, struct span environment)
 {
     struct spring_ask *a = call->spring;
+    struct span short_name = environment;
+    bool is_own = span_equal(span_cut(&short_name, '.'), project);
+    for (size_t i = 0; is_own && i < a->n_profiles; i++)
+        if (span_equal(a->profiles[i], short_name))
+            a->profiles[i] = environment;
     size_t at = 0;
     while (at < a->n_profiles && !span_is(a->profiles[at], BASE))
         at++;

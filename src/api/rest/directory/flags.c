@@ -1,6 +1,7 @@
 /* Checks that the prerequisites of flags can be met after an apply. The validation of a write
  * requires only that they exist, because one flag at a time could never rename a variant. */
 #include "api/rest/directory/directory_int.h"
+#include "core/env/own.h"
 #include "core/flag/flag.h"
 
 enum { PAGE_KEYS = 100 };
@@ -39,7 +40,8 @@ static const struct jdoc *find_flag(const struct view *v, struct span at, struct
             return jdoc_is(flag, JDOC_OBJECT) ? flag : NULL;
         }
         text = find_value(v, KIND(ENVIRONMENT), at);
-        at = text.len ? environment_parse_parent(text, arena) : SPAN_NONE;
+        at =
+            text.len ? environment_parse_parent(text, arena) : own_environment_parent(v->d->kv, at);
     }
     return NULL;
 }

@@ -162,6 +162,18 @@ static void select_project(struct directory *d, struct span name)
     directory_sort(d, &d->bounds);
 }
 
+/* Refuses the short name of one of the project's own environments. */
+static bool refuse_short_name(struct directory *d, const struct managed_object *x,
+                              struct span environment)
+{
+    struct span full = own_environment_name(d->project, environment, &d->scratch);
+    if (!own_environment_exists(d->kv, full))
+        return false;
+    directory_fail(d, d->outside, x, "names in a directory are full, so write %.*s for %.*s",
+                   SPAN_ARG(full), SPAN_ARG(environment));
+    return true;
+}
+
 /* Without a server, the project's environments are unknown. */
 void directory_check_bounds(struct directory *d, const struct managed_object *x)
 {
@@ -179,7 +191,8 @@ void directory_check_bounds(struct directory *d, const struct managed_object *x)
                        SPAN_ARG(d->project), SPAN_ARG(d->project),
                        has_flag_names(x->kind) ? "." : "/");
     else if (d->bounds.n && environment.len &&
-             !directory_has_prefix_of(&d->bounds, x->kind, x->name))
+             !directory_has_prefix_of(&d->bounds, x->kind, x->name) &&
+             !refuse_short_name(d, x, environment))
         directory_fail(d, d->outside, x,
                        "project %.*s has no environment %.*s; see confman project show %.*s",
                        SPAN_ARG(d->project), SPAN_ARG(environment), SPAN_ARG(d->project));
@@ -211,7 +224,8 @@ static void own_within_bounds(struct directory *d, struct object_selector s)
         own(d, (struct object_selector){ x->kind, x->name, true });
         overlaps = true;
     }
-    if (!overlaps)
+    struct span rest = s.name;
+    if (!overlaps && !refuse_short_name(d, NULL, span_cut(&rest, '/')))
         directory_fail(d, d->outside, NULL, "the %s \"%.*s%s\" are outside project %.*s; %s",
                        s.kind->section, SPAN_ARG(s.name), s.is_prefix ? "*" : "",
                        SPAN_ARG(d->project),

@@ -2,6 +2,7 @@
  * push.def has all messages. */
 #include "api/rest/config/item.h"
 #include "api/rest/push/push.h"
+#include "core/env/own.h"
 #include "api/rest/change/change.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
@@ -400,7 +401,14 @@ struct push_range push_get_enclosing_range(const struct delivery_scope *s)
 
 bool push_is_environment_key(struct span key)
 {
-    return span_starts(key, keys_prefix(KEYS_ENV));
+    return span_starts(key, keys_prefix(KEYS_ENV)) || span_starts(key, keys_prefix(KEYS_ENV_OWN));
+}
+
+struct push_range push_own_environment_range(const struct delivery_scope *s, struct arena *arena)
+{
+    bool may_be_own = s->n_levels && span_contains(s->levels[0], SPAN("."));
+    return (struct push_range){ .key = may_be_own ? own_environment_key(s->levels[0], arena)
+                                                  : SPAN_NONE };
 }
 
 struct push_range push_get_environments_range(void)

@@ -102,6 +102,9 @@ size_t push_list_key_ranges(const struct delivery_scope *s, struct arena *arena,
 struct push_range push_get_enclosing_range(const struct delivery_scope *s);
 /* Returns the key range of the environment records, which name each environment's parent. */
 struct push_range push_get_environments_range(void);
+/* Returns the key that the scope's environment has if it is a project's own, or an empty key. Such
+ * an environment can be removed, and added again with another parent. */
+struct push_range push_own_environment_range(const struct delivery_scope *s, struct arena *arena);
 bool push_is_environment_key(struct span key);
 
 /* Appends the body of a "changes" message for the changes of one revision. Returns false if none of

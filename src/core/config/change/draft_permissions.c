@@ -30,7 +30,8 @@ enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct spa
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + 1);
     size_t n = 0;
     for (const struct change *x = c->items; x < c->items + c->n; x++)
-        if (!secret_draft_member_may(c->world, as, x->key, false))
+        if (!secret_draft_member_may(c->world, as, x->key, false) &&
+            !config_has_role_in_removed(c->world, as, x->key, PROJECT_VIEWER))
             ops[n++] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = x->key } };
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
     return permits(c->world, as, &r);
@@ -81,7 +82,8 @@ enum err draft_authorize_review_of_all_keys(const struct change_set *c, struct s
     /* Write permission makes a reviewer, but a pipeline has it only to apply a directory. */
     for (const struct change *x = c->items; x < c->items + c->n; x++)
         if (config_user_is_ci_of(c->world, as, x->key) ||
-            !(has_verb_write(c, as, x->key) || has_permission(c, as, x->key, KEYS_APPROVE)))
+            !(has_verb_write(c, as, x->key) || has_permission(c, as, x->key, KEYS_APPROVE) ||
+              config_has_role_in_removed(c->world, as, x->key, PROJECT_APPROVER)))
             return ERR_PERMISSION_DENIED;
     return ERR_OK;
 }
@@ -199,7 +201,8 @@ enum err draft_check_permission_to_propose(const struct change_set *c, struct sp
     for (size_t i = 0; i < c->n && may && !any; i++) {
         struct span key = c->items[i].key;
         may = may_put(c, as, key) || may_delete(c, as, key) || may_propose_schema(c, as, key) ||
-              secret_draft_member_may(c->world, as, key, true);
+              secret_draft_member_may(c->world, as, key, true) ||
+              config_has_role_in_removed(c->world, as, key, PROJECT_DEVELOPER);
         for (size_t k = 0; k < sizeof(permissions) / sizeof(permissions[0]) && !may; k++)
             may = has_permission(c, as, key, permissions[k]);
     }

@@ -4,8 +4,10 @@
 #include "base/format.h"
 #include "core/arrival/arrival.h"
 #include "core/config/change/flag_write.h"
+#include "core/config/change/segments.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/links.h"
+#include "core/project/own.h"
 #include "core/project/plan.h"
 #include "core/region/outage.h"
 
@@ -138,12 +140,28 @@ void change_set_restore_key(struct change_set *c, const struct kv *kv, struct sp
         *change_set_add_item(c, arena) = x;
 }
 
+/* A rollback of everything restores the shared environments, but not a project's own. Their values
+ * would be out of the team's reach, and would keep it from using the name again. */
+static bool is_of_removed_environment(const struct rollback_context *u, struct span key)
+{
+    struct change_subject s = change_subject_of(key);
+    const struct kv_version *shared = NULL;
+    return u->c->consent && u->c->consent->restores_all &&
+           own_environment_is_gone(u->kv, s.environment, s.name, u->arena) &&
+           kv_get_from_retained_history(u->kv, environment_record_key(u->arena, s.environment),
+                                        u->c->revision, &shared) == ERR_OK &&
+           !shared;
+}
+
 static void undo_each(void *context, struct span rest, const struct kv_version *was,
                       const struct kv_version *is)
 {
     const struct rollback_context *u = context;
     (void)rest;
-    change_set_restore_key(u->c, u->kv, kv_key(was ? was : is), was, is, u->arena);
+    if (!was || is || !is_of_removed_environment(u, kv_key(was)))
+        change_set_restore_key(u->c, u->kv, kv_key(was ? was : is), was, is, u->arena);
+    else if (!u->c->n_warnings)
+        change_set_warn(u->c, "environments that projects have removed since stay removed");
 }
 
 static enum err undo_keys(struct rollback_context *u, const struct kv *kv)

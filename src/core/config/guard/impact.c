@@ -609,6 +609,9 @@ static void load_own_environments(struct impact *m, struct span key, struct span
     struct project_names readers = share_list_readers(m->kv, name, &m->scratch);
     for (size_t i = 0; i < readers.n; i++)
         load_environments_of(m, readers.items[i]);
+    struct environment_names own = links_list_own_readers(m->world->links, name, &m->scratch);
+    for (size_t i = 0; i < own.n; i++)
+        environment_of(m, own.items[i]);
     arena_reset(&m->scratch);
 }
 

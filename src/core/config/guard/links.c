@@ -13,6 +13,7 @@
 #include "core/config/guard/impact.h"
 #include "core/flag/flag.h"
 #include "core/flagset/segment.h"
+#include "core/project/project.h"
 
 enum {
     /* A config with more references does not resolve. Flags have no such limit. */
@@ -24,6 +25,7 @@ enum {
 #define GUARDED_ENVIRONMENT SPAN("0") /* followed by its name */
 #define PARENT_ENVIRONMENT SPAN("1")  /* followed by its name */
 #define REFUSES_RAW SPAN("2")
+#define READ_BY_OWN SPAN("3") /* followed by the name of a config that all projects read */
 
 struct source;
 struct target;
@@ -206,8 +208,13 @@ static void link_add(const struct link_scan *g, enum reference_kind kind, bool e
                      struct span place, struct span name)
 {
     struct source *s = source_at(g->l, g->key);
-    if (s->to.n < LINKS_PER_CONFIG_MAX || kind == LINK_FLAG || kind == LINK_RULE)
-        link_to(g->l, s, link_name(kind, exactly, place, name, &g->l->arena));
+    bool may_be_own = span_contains(g->environment, SPAN("."));
+    size_t max = may_be_own ? 2 * LINKS_PER_CONFIG_MAX : LINKS_PER_CONFIG_MAX;
+    if (s->to.n >= max && kind != LINK_FLAG && kind != LINK_RULE)
+        return;
+    link_to(g->l, s, link_name(kind, exactly, place, name, &g->l->arena));
+    if (may_be_own && kind == LINK_CONFIG && span_starts(name, SPAN(PROJECT_SHARED_PREFIX)))
+        link_to(g->l, s, ARENA_JOIN(&g->l->arena, READ_BY_OWN, name));
 }
 
 /* ---- extracting references from a value ---- */
@@ -488,6 +495,20 @@ size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, 
     while (t && i < t->from.n && visit(context, t->from.items[i].source->key))
         i++;
     return i;
+}
+
+struct environment_names links_list_own_readers(const struct links *l, struct span name,
+                                                struct arena *arena)
+{
+    if (!l || !span_starts(name, SPAN(PROJECT_SHARED_PREFIX)))
+        return (struct environment_names){ NULL, 0 };
+    struct span full = ARENA_JOIN(arena, READ_BY_OWN, name), unused;
+    struct tree_node *node = tree_find(&l->targets, &full);
+    size_t n = node ? target_of(node)->from.n : 0;
+    struct environment_names all = { ARENA_ARRAY(arena, struct span, n + 1), n };
+    for (size_t i = 0; i < n; i++)
+        config_split_key(target_of(node)->from.items[i].source->key, &all.items[i], &unused);
+    return all;
 }
 
 struct span links_define_referenced_rules(const struct links *l, struct arena *arena)

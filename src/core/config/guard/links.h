@@ -25,6 +25,11 @@ size_t environment_ancestry_after_txn_cached(const struct links *l, const struct
                                              int64_t revision, struct arena *arena,
                                              struct span *out);
 
+/* A config that all projects read has too many heirs to examine. Returns the projects' own
+ * environments that refer to it themselves, once for each referrer. `l` may be NULL. */
+struct environment_names links_list_own_readers(const struct links *l, struct span name,
+                                                struct arena *arena);
+
 /* Returns the index, or NULL if there is none or `callbacks` is NULL. */
 static inline const struct links *links_of(const struct config_callbacks *callbacks)
 {
