@@ -76,7 +76,7 @@ export function membersCard(project, changed) {
       },
     });
     if (!done) return;
-    note(`${done.user} has the role ${done.role} in ${name}.`);
+    note(`${done.user} has the role ${done.role} in ${name}.${leftBehind(done)}`);
     await offerRotation(name, done.seen_keys);
     changed();
   }
@@ -85,7 +85,7 @@ export function membersCard(project, changed) {
     const text = "They lose the access that the project gives them at once.";
     const done = await confirmRemoval(`${user} from ${name}`, text, `${path}?${queryOf({ user })}`);
     if (!done) return;
-    note(`${user} is removed from ${name}.`);
+    note(`${user} is removed from ${name}.${leftBehind(done)}`);
     await offerRotation(name, done.seen_keys);
     changed();
   }
@@ -109,6 +109,11 @@ export function membersCard(project, changed) {
     "No members yet. Begin with an owner, who can add the others.",
     mayManage(project) && addButton("Add member", setRole, "small"),
   );
+}
+
+/** @param {{left_environments?: {name: string}[]}} answer */
+function leftBehind({ left_environments: left = [] }) {
+  return left.map((x) => ` The personal environment ${x.name} stays until you remove it.`).join("");
 }
 
 /** @type {(box: HTMLInputElement) => string[]} */

@@ -14,8 +14,7 @@
  * gave. */
 static const char *const hints[ERR_COUNT] = {
     [ERR_USER_EMPTY] = "log in with `confman login`, or give --user NAME",
-    [ERR_AUTH_TOKEN] = ("the session has ended: run `confman login`, or correct --token. A member "
-                        "forgets sessions when it restarts"),
+    [ERR_AUTH_TOKEN] = "the session has ended: run `confman login`, or correct --token",
     [ERR_AUTH_OLD_REVISION] = "run `confman login`",
     [ERR_PERMISSION_DENIED] =
         ("`confman whoami` shows your roles; root grants more with `confman role grant`, "
@@ -236,7 +235,8 @@ static void write_general_hint(const struct options *o, enum err e, const char *
         buf_format(out, "; correct --%s", option);
     else if (span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
         buf_text(out, "; see confman service list NAME --any");
-    else if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb)
+    else if (e == ERR_NOT_FOUND && lists && verb_name_length(lists) && lists != o->verb &&
+             !strstr(text, "see confman"))
         buf_format(out, "; see confman %s list", o->of->name);
     else if (e == ERR_BAD_REQUEST || e == ERR_BODY_NOT_JSON || err_http(e) == 422)
         buf_format(out, "; see confman help %s%s%.*s", o->of->name, n ? " " : "", n,
@@ -279,6 +279,14 @@ static bool is_failed_renewal(const struct options *o, enum err e)
            o->context->login_is_renewable;
 }
 
+/* True if the credential is a key or a JWT that the user has supplied, and so no login. */
+static bool uses_key(const struct options *o)
+{
+    struct span token = span_text(o->token ? o->token : "");
+    return credentials_key_project(o).len || span_starts(token, SPAN("cmk_")) ||
+           span_starts(token, SPAN("eyJ"));
+}
+
 void cli_print_server_error_hint(const struct options *o, const char *code, const char *text)
 {
     struct buf b;
@@ -294,6 +302,9 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
     /* This refusal has no error code. */
     if (strstr(text, "no gRPC at this address"))
         hint = "--endpoint names a port for metrics or probes; give the port for clients";
+    if (e == ERR_AUTH_TOKEN && uses_key(o))
+        hint = "give a valid key or token in CONFMAN_TOKEN or --token; a project's members see its "
+               "keys with `confman project key list`";
     if (may_be_placeholder(o, e))
         hint = "if ${...} in this file is not meant as a reference to a config, add "
                "--references-as-text";

@@ -40,7 +40,7 @@ class Commands(ProjectTest):
         done = subprocess.run(
             ["bash", "-e", "-c", script], text=True, capture_output=True, timeout=120, check=False,
             env=dict(os.environ, PATH=path, CONFMAN_ENDPOINT=self.node.endpoint,
-                     CONFMAN_PROJECT="shop", CONFMAN_TOKEN=self.shop.tokens["ci"], **variables))
+                     CONFMAN_TOKEN=self.shop.tokens["ci"], **variables))
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 

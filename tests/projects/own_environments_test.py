@@ -243,6 +243,7 @@ class OwnEnvironmentTest(ProjectTest):
                                          dict(change, version="previous"))["emergency_draft"]
         drafts = ["drafts/%d" % self.rest["developer"].post("drafts", dict(changes=[
             dict(change, key=self.name + "/" + key, value=3)]))["id"] for key in "yz"]
+        self.team.publish(dict(change, op="delete"))
         self.rest["owner"].delete(self.path + "?name=eu&force=true")
         listed = self.rest["viewer"].get("drafts?state=unreviewed")["items"]
         self.assertEqual([d["id"] for d in listed], [number])

@@ -125,14 +125,17 @@ static void load_record_of_key(struct options *o, struct arena *arena)
 {
     const char *name = arena_text(arena, credentials_key_project(o));
     json_t *list;
-    if (!name[0] || o->verb->names.kind < NAMES_CONFIG)
+    bool of_environments =
+        o->verb->names.kind == NAMES_FULL && strcmp(o->of->name, "environment") == 0;
+    if (!name[0] || (o->verb->names.kind < NAMES_CONFIG && !of_environments))
         return;
     bool muted = cli_mute_errors(true);
-    (void)list_quietly(o, &list);
+    bool failed = list_quietly(o, &list) != EXIT_DONE;
     cli_mute_errors(muted);
     o->project_record = find_project(list, name);
     const char *role = jsonr_get_string(o->project_record, "role");
-    o->project = key_environment(o) || strcmp(role, "ci") == 0 ? name : NULL;
+    o->project =
+        key_environment(o) || strcmp(role, "ci") == 0 || (failed && of_environments) ? name : NULL;
     json_decref(list);
 }
 
@@ -500,10 +503,12 @@ static int expand(struct options *o, struct arena *arena)
     return status;
 }
 
-static int insert_project(struct options *o)
+static int insert_project(struct options *o, struct span of_key, struct arena *arena)
 {
     int min, max, at = o->verb->names.arg;
     verb_get_arg_count_range(o->verb, &min, &max);
+    if (!o->project && o->n_args < max && of_key.len)
+        o->project = arena_text(arena, of_key);
     cli_shorten_environments_of(o->n_args == max ? o->args[at] : o->project, NULL);
     if (o->n_args == max)
         return EXIT_DONE;
@@ -536,7 +541,7 @@ int short_names_expand(struct options *o, struct arena *arena)
     if (unselected)
         o->project = NULL;
     if (o->verb->names.kind == NAMES_PROJECT)
-        return insert_project(o);
+        return insert_project(o, unselected ? SPAN_NONE : credentials_key_project(o), arena);
     if (o->verb->run == run_run && !unselected)
         status = load_record_for_run(o, arena);
     else if (o->project)

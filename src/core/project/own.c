@@ -4,12 +4,13 @@
 #include "base/text.h"
 #include "core/account/account.h"
 #include "core/keys/keys.h"
+#include "core/lock/lock.h"
 #include "core/project/plan.h"
 
 #define REFUSE(out, e, ...) ((out)->detail = arena_format(arena, __VA_ARGS__), (e))
 
-/* The record, the ranges of delete_data, and the keys. */
-enum { REMOVAL_OPS_MAX = 10 + PROJECT_KEYS_MAX };
+/* The record, the ranges of delete_data and of the locks, and the keys. */
+enum { REMOVAL_OPS_MAX = 11 + PROJECT_KEYS_MAX };
 _Static_assert((int)REMOVAL_OPS_MAX <= (int)KV_OPS_MAX, "a removal is one transaction");
 
 static bool opens_previews(enum project_role_kind role)
@@ -17,13 +18,22 @@ static bool opens_previews(enum project_role_kind role)
     return role >= PROJECT_DEVELOPER && role <= PROJECT_CI;
 }
 
+static bool may_manage_preview(const struct own_environment *e, struct span user,
+                               enum project_role_kind role)
+{
+    return opens_previews(role) && (!e->personal || role == PROJECT_APPROVER ||
+                                    role == PROJECT_OWNER || span_equal(user, e->created_by));
+}
+
 bool project_may_manage_key(const struct kv *kv, const struct auth *auth, struct span user,
                             struct project_role key, struct arena *arena)
 {
     struct project_role role;
     struct project p;
+    struct own_environment e;
     return key.kind >= PROJECT_APP && project_role_of(auth, user, key.project, &role) &&
-           opens_previews(role.kind) && project_load(kv, key.project, arena, &p) &&
+           own_environment_load(kv, key.environment, arena, &e) &&
+           may_manage_preview(&e, user, role.kind) && project_load(kv, key.project, arena, &p) &&
            project_is_open_preview(kv, &p, key.environment, arena);
 }
 
@@ -249,7 +259,7 @@ const char *own_environment_removal_denial(const struct own_environment *e, stru
     if (role == PROJECT_OWNER)
         return NULL;
     if (e->personal)
-        return role == PROJECT_APPROVER || (opens_previews(role) && span_equal(user, e->created_by))
+        return may_manage_preview(e, user, role)
                    ? NULL
                    : arena_format(arena,
                                   "permission denied: only %.*s, an approver or an owner can "
@@ -295,6 +305,19 @@ static size_t delete_data(const struct kv *kv, const struct own_environment *e, 
     return n + (kv_get(kv, rules, 0) ? delete_key(rules, &ops[n]) : 0);
 }
 
+/* A preview ends by design, even if root has put its parent under review since. */
+static bool has_reviewed_values(const struct kv *kv, const struct own_environment *e,
+                                struct arena *arena)
+{
+    struct project p;
+    struct project_environment found;
+    return !own_environment_is_preview(e) && project_load(kv, e->project, arena, &p) &&
+           project_find_environment(kv, &p, e->name, arena, &found) && found.reviewed &&
+           (has_prefix(kv, ARENA_JOIN(arena, keys_prefix(KEYS_CONFIG), e->name, SPAN("/")),
+                       arena) ||
+            has_prefix(kv, ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), e->name, SPAN("/")), arena));
+}
+
 enum err own_environment_plan_remove(const struct kv *kv, const struct auth *auth,
                                      const struct own_environment *e, bool forced,
                                      struct arena *arena, struct own_environment_plan *out)
@@ -305,6 +328,11 @@ enum err own_environment_plan_remove(const struct kv *kv, const struct auth *aut
         if (span_equal(all.items[i].parent, e->name))
             return REFUSE(out, ERR_PROJECT_CONFLICT, "%.*s inherits from %.*s; remove it first",
                           SPAN_ARG(all.items[i].short_name), SPAN_ARG(e->short_name));
+    if (has_reviewed_values(kv, e, arena))
+        return REFUSE(out, ERR_PROJECT_CONFLICT,
+                      "%.*s is reviewed, and has configs, flags or segments of its own; delete "
+                      "them through a draft first",
+                      SPAN_ARG(e->short_name));
     size_t n_keys;
     const struct project_key *keys = project_list_keys(kv, auth, e->project, arena, &n_keys);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, REMOVAL_OPS_MAX + n_keys);
@@ -317,6 +345,8 @@ enum err own_environment_plan_remove(const struct kv *kv, const struct auth *aut
                       "%.*s has configs, flags, secrets, keys or instances; to delete them with "
                       "it, give --force or ?force=true",
                       SPAN_ARG(e->short_name));
+    struct lock_name locks = { .project = e->project, .environment = e->name };
+    n += delete_prefix(kv, lock_folder(locks, arena), arena, &ops[n]);
     n += delete_key(own_environment_key(e->name, arena), &ops[n]);
     const struct span watched[] = {
         own_environments_prefix(e->project, arena),

@@ -20,8 +20,9 @@ enum err own_environment_plan_add(const struct kv *kv, const struct auth *auth,
 /* Returns why this user cannot remove the environment, or NULL. */
 const char *own_environment_removal_denial(const struct own_environment *e, struct span user,
                                            enum project_role_kind role, struct arena *arena);
-/* Deletes the environment with its configs, flags, secrets, keys and service instances. One that is
- * no preview and has data needs `forced`. */
+/* Deletes the environment with its configs, flags, secrets, keys, locks and service instances. One
+ * that is no preview and has data needs `forced`, and if reviewed must have no configs or flags.
+ * The last operation of the transaction deletes the record. */
 enum err own_environment_plan_remove(const struct kv *kv, const struct auth *auth,
                                      const struct own_environment *e, bool forced,
                                      struct arena *arena,

@@ -24,6 +24,7 @@ static const struct source {
     { KEYS_FLAGSET, true, "flagset" },
     { KEYS_ROLLOUT_STATE, true, "rollout" },
     { KEYS_ENV, false, "environment" },
+    { KEYS_ENV_OWN, false, "environment" },
     { KEYS_SCHEMA, false, "schema" },
     { KEYS_GUARD, false, "guard" },
     { KEYS_PROJECT, false, "project" },
@@ -240,7 +241,7 @@ static bool is_in_project(const struct timeline_change *c, struct span project)
     if (c->row == KEYS_GUARD && span_starts(c->name, SPAN(PROJECT_GUARD_PREFIX)))
         return span_equal(span_from(c->name, strlen(PROJECT_GUARD_PREFIX)), project);
     bool named = c->row == KEYS_CONFIG || c->row == KEYS_FLAG || c->row == KEYS_ROLLOUT_STATE ||
-                 c->row == KEYS_SCHEMA || c->row == KEYS_GUARD;
+                 c->row == KEYS_SCHEMA || c->row == KEYS_GUARD || c->row == KEYS_ENV_OWN;
     return named && span_equal(project_name_of(c->name), project);
 }
 
@@ -287,8 +288,8 @@ static struct timeline_event *join_event(struct timeline *t, struct timeline_cha
         map_set(&t->events, event_id(c->place), e);
     }
     e->total++;
-    e->excludes_undo |=
-        e->written_ms != c->written_ms || (c->row == KEYS_PROJECT && c->action != TIMELINE_CHANGED);
+    e->excludes_undo |= e->written_ms != c->written_ms || c->row == KEYS_ENV_OWN ||
+                        (c->row == KEYS_PROJECT && c->action != TIMELINE_CHANGED);
     c->event = e->kept < TIMELINE_LISTED_MAX ? e : NULL;
     e->kept += c->event != NULL;
     return e;
@@ -322,6 +323,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                           v->mod_revision, 0 };
     c.sub = kv_sub_revision(v);
     c.newest = w->newest;
+    if (c.row == KEYS_ENV_OWN && t->query->project.len) /* Inside the project, it is short. */
+        span_cut(&c.name, '.');
     c.by = kv_author(kv, v);
     c.action = v->tombstone        ? TIMELINE_DELETED
                : kv_is_creation(v) ? TIMELINE_CREATED

@@ -365,13 +365,34 @@ static const char *vault_login_action(struct action *a, const struct call *call,
     return call && call->caller.exchanged ? "session.update" : NULL;
 }
 
-static const char *environment_action(struct action *a, const struct rest_call *rest)
+static const char *environment_action(struct action *a, struct span project, struct span name,
+                                      bool deletes)
 {
-    const struct own_environment_request *r = rest->own_environment;
-    a->object = r->name.len ? r->name : SPAN("personal");
-    a->project = r->project;
+    a->n = 0;
+    a->range = false;
+    a->object = name.len ? name : SPAN("personal");
+    a->environment = SPAN_NONE;
+    a->project = project;
     a->names_project = true;
-    return rest->deletes ? "environment.delete" : "environment.set";
+    a->tail = ARENA_JOIN(a->arena, SPAN(" of project "), project);
+    return deletes ? "environment.delete" : "environment.set";
+}
+
+/* The server's write of an own environment ends with its record, which has the real name. The data
+ * that a removal or an expiry deletes with it are no objects of the action. */
+static bool names_own_environment(struct action *a, const struct request *r)
+{
+    if (r->type != REQUEST_TXN || r->auth_revision != REQUEST_BY_NODE || !r->txn.n_success)
+        return false;
+    const struct kv_op *op = &r->txn.success[r->txn.n_success - 1];
+    bool deletes = op->type == KV_OP_DELETE;
+    struct span key = deletes ? op->del.key : op->type == KV_OP_PUT ? op->put.key : SPAN_NONE;
+    if (!span_starts(key, keys_prefix(KEYS_ENV_OWN)))
+        return false;
+    struct span name = span_from(key, keys_prefix(KEYS_ENV_OWN).len);
+    struct span project = span_cut(&name, '.');
+    a->id = environment_action(a, project, name, deletes);
+    return true;
 }
 
 /* Returns false unless the route is one below /v1/projects/. */
@@ -383,7 +404,8 @@ static bool find_project_action(struct action *a, const struct rest_call *rest, 
     else if (route == ROUTE_PROJECT_SHARES && rest->share && rest->share->share.name.len)
         *id = share_action(a, rest);
     else if (route == ROUTE_PROJECT_ENVIRONMENTS && rest->own_environment)
-        *id = environment_action(a, rest);
+        *id = environment_action(a, rest->own_environment->project, rest->own_environment->name,
+                                 rest->deletes);
     else
         return false;
     return true;
@@ -439,6 +461,8 @@ void action_of_request(struct action *a, const struct call *call, const struct r
 {
     const struct rest_call *rest = call ? call->rest : NULL;
     a->raw = r->plain;
+    if (!a->raw && names_own_environment(a, r))
+        return;
     if (!proposed && rest && rest->change && rest->change->n)
         add_changes(a, rest->change);
     else

@@ -205,9 +205,11 @@ static const char *advise_environment(const struct denial *d, struct span projec
         return NULL;
     const char *text =
         arena_format(d->arena, "the project has no environment %.*s", SPAN_ARG(t->place));
-    for (size_t i = 0; i < p.environments.n; i++)
-        text = arena_format(d->arena, "%s%s %.*s", text, i ? "," : "; it has",
-                            SPAN_ARG(p.environments.items[i]));
+    struct project_names all = project_environment_names(d->machine->kv, &p, d->arena);
+    for (size_t i = 0; i < all.n; i++) {
+        struct span name = own_environment_shorten(d->machine->kv, project, all.items[i]);
+        text = arena_format(d->arena, "%s%s %.*s", text, i ? "," : "; it has", SPAN_ARG(name));
+    }
     return text;
 }
 

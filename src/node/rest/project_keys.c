@@ -66,6 +66,9 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, str
     size_t n;
     if (asked->role.kind == PROJECT_PUBLIC && !machine_supports(c->machine, FEATURE_0_5))
         return ERR_LEVEL;
+    if (asked->key.len > PROJECT_KEY_NAME_MAX) /* It is that of a personal environment. */
+        return project_call_fail(c, ERR_PROJECT_INVALID,
+                                 "the key's default name is too long; give it another name");
     if (asked->role.kind != PROJECT_CI &&
         !project_has_environment(c->machine->kv, &c->change.project, asked->role.environment))
         return project_call_fail(c, ERR_PROJECT_INVALID,
@@ -133,15 +136,17 @@ bool project_key_is_of_preview(struct project_call *c)
     struct project_role key = asked->role;
     struct account a;
     int64_t revision;
-    if (asked->verb == PROJECT_KEY_ADD)
+    if (asked->verb == PROJECT_KEY_ADD) {
         key.environment = asked->role.environment =
             own_environment_resolve(m->kv, asked->name, c->request.user, key.environment, c->arena);
-    else if (account_load(c->request.call->node, asked->account.name, &a, &revision) != ERR_OK)
+        project_name_new_key(asked, c->arena);
+    } else if (account_load(c->request.call->node, asked->account.name, &a, &revision) != ERR_OK) {
         return false;
-    else if (account_is_public(&a))
+    } else if (account_is_public(&a)) {
         key = (struct project_role){ asked->name, PROJECT_PUBLIC, a.public_environment };
-    else if (!project_key_of(m->auth, account_user(asked->account.name, c->arena), &key))
+    } else if (!project_key_of(m->auth, account_user(asked->account.name, c->arena), &key)) {
         return false;
+    }
     return project_may_manage_key(m->kv, m->auth, c->request.user, key, c->arena);
 }
 

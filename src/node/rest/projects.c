@@ -235,6 +235,11 @@ static void refused(struct call_request *request, enum err e)
                                      : "permission denied: only root can create, change or "
                                        "delete the project %.*s",
                                  SPAN_ARG(c->asked->name));
+    if (e == ERR_PERMISSION_DENIED && verb >= PROJECT_KEY_ADD)
+        c->detail = arena_format(c->arena,
+                                 "%s, except for the keys of a short-lived environment or of your "
+                                 "personal one",
+                                 c->detail);
     if (c->detail)
         call_refuse_http(request->call, e, c->detail);
     else

@@ -41,7 +41,7 @@ void project_bind_new_key(struct project_call *c, struct account *a);
 
 enum err project_change_key(struct project_call *c) MUST_CHECK;
 /* True if the key is for a preview whose keys the caller may manage. It also gives a new key the
- * full name of its environment. */
+ * full name of its environment, and the default name that follows from it. */
 bool project_key_is_of_preview(struct project_call *c);
 
 /* ---- project_review.c ---- */

@@ -28,7 +28,8 @@ static bool may_read_key(void *context, struct span key)
 {
     const struct timeline_scan *x = context;
     /* The scan asks only about the keys of the query's project. */
-    if ((x->is_member && span_starts(key, keys_prefix(KEYS_ACCOUNT))) ||
+    if ((x->is_member && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
+                          span_starts(key, keys_prefix(KEYS_ENV_OWN)))) ||
         (x->audits && span_starts(key, keys_prefix(KEYS_SECRET)) &&
          !call_policy_hides(x->request.call->node, x->request.user, key)))
         return true;
@@ -72,8 +73,8 @@ static void respond(struct timeline_scan *x)
     call_answer_http(call, &a);
 }
 
-/* Members can list the project's members and keys, and its auditors see its secrets' names in the
- * audit log. So they may see the history of these too. */
+/* Members can list the project's members, keys and environments, and its auditors see its secrets'
+ * names in the audit log. So they may see the history of these too. */
 static void find_membership(struct timeline_scan *x)
 {
     struct call *call = x->request.call;

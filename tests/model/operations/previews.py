@@ -16,6 +16,11 @@ def needs_developer(m, who):
     m.refuse(not holds(m, who, "developer", "approver", "owner", "ci"), "permission")
 
 
+def needs_user_or_approver(m, who, preview):
+    m.refuse(preview.personal and preview.creator != who and
+             not holds(m, who, "approver", "owner"), "another's personal environment")
+
+
 class PreviewAdd(Step):
     """Adds or renews a short-lived environment, or without a name a personal one."""
     name: str | None
@@ -68,6 +73,7 @@ class PreviewKey(OnPreview):
         if self.name not in m.previews or self.key in m.users:
             raise Skip
         needs_developer(m, self.who)
+        needs_user_or_approver(m, self.who, m.previews[self.name])
         m.users[self.key] = User(frozenset([f"app-shop.{self.name}@shop"]), m.epoch + 1,
                                  holders=frozenset([self.who]))
 
@@ -92,9 +98,7 @@ class PreviewRemove(OnPreview):
         if self.name not in m.previews:
             raise Skip
         needs_developer(m, self.who)
-        preview = m.previews.pop(self.name)
-        m.refuse(preview.personal and preview.creator != self.who and
-                 not holds(m, self.who, "approver", "owner"), "another's personal environment")
+        needs_user_or_approver(m, self.who, m.previews.pop(self.name))
         m.users.pop(self.key, None)
 
     def rest(self, c):

@@ -113,6 +113,19 @@ static const char *parse_binding(struct project_request *r)
                    "no wildcards or control characters";
 }
 
+void project_name_new_key(struct project_request *r, struct arena *arena)
+{
+    struct span name = r->role.environment, rest = name;
+    if (jdoc_get(r->fields, "name"))
+        return;
+    if (span_equal(span_cut(&rest, '.'), r->name) && rest.len)
+        name = rest;
+    r->key = r->role.kind == PROJECT_CI       ? SPAN("ci")
+             : r->role.kind == PROJECT_PUBLIC ? ARENA_JOIN(arena, SPAN("public-"), name)
+                                              : name;
+    r->account.name = project_key_account(r->name, r->key, arena);
+}
+
 static const char *parse_new_key(struct project_request *r, struct arena *arena)
 {
     struct span word;
@@ -131,10 +144,7 @@ static const char *parse_new_key(struct project_request *r, struct arena *arena)
                "one";
     if (r->role.kind != PROJECT_PUBLIC && jdoc_get(r->fields, "origins"))
         return "only a public key has origins, because no other key is safe in a browser";
-    if (!r->key.len && r->role.kind == PROJECT_PUBLIC)
-        r->key = ARENA_JOIN(arena, SPAN("public-"), r->role.environment);
-    if (!r->key.len)
-        r->key = r->role.kind == PROJECT_CI ? SPAN("ci") : r->role.environment;
+    project_name_new_key(r, arena);
     return parse_binding(r);
 }
 

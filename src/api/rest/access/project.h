@@ -39,6 +39,9 @@ struct project_request {
     struct project_names missing_secrets; /* in the environment of a new key */
 };
 
+/* Names a new key after the short name of its environment, unless the body gives a name. */
+void project_name_new_key(struct project_request *r, struct arena *arena);
+
 /* What a response is built from. */
 struct project_view {
     const struct kv *kv;

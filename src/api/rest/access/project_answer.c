@@ -262,6 +262,26 @@ static void write_seen_keys(struct jsonw *w, const struct project_view *view,
     jsonw_array_end(w);
 }
 
+/* Lists the personal environments of those who have just lost the role that lets them use one. */
+static void write_left_environments(struct jsonw *w, const struct project_view *view,
+                                    const struct project_request *r, struct arena *arena)
+{
+    struct own_environments all = own_environments_list(view->kv, r->name, arena);
+    struct project_role now;
+    jsonw_put_array(w, "left_environments");
+    for (const struct own_environment *e = all.items; e < all.items + all.n; e++) {
+        if (!e->personal || !has_lost_role(view, r, e->created_by) ||
+            (project_role_of(view->auth, e->created_by, r->name, &now) &&
+             now.kind >= PROJECT_DEVELOPER))
+            continue;
+        jsonw_object(w);
+        jsonw_put_text(w, "name", e->short_name);
+        jsonw_put_text(w, "created_by", e->created_by);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+}
+
 void project_answer_done(const struct project_view *view, const struct project_request *r,
                          struct arena *arena, struct http_answer *out)
 {
@@ -287,8 +307,10 @@ void project_answer_done(const struct project_view *view, const struct project_r
     } else {
         jsonw_put_bool(w, "deleted", true);
     }
-    if (r->former)
+    if (r->former) {
         write_seen_keys(w, view, r, arena);
+        write_left_environments(w, view, r, arena);
+    }
     http_finish_json_response(w, r->verb == PROJECT_KEY_ADD ? 201 : 200, arena, out);
     http_answer_add_header(out, "cache-control", SPAN("no-store"));
 }

@@ -1,4 +1,4 @@
-/* Names the keys that a removed or demoted member has seen, and rotates them on request. */
+/* Names the keys and the environment that a removed or demoted member leaves, and rotates keys. */
 #include "cli/cmd/access/project_leaver.h"
 #include "cli/cmd/cmd.h"
 #include "cli/dry_run.h"
@@ -15,21 +15,77 @@ static bool has_secret(const json_t *key)
     return !json_object_get(key, "subject");
 }
 
-static void warn_of_key(const struct options *o, const json_t *key)
+static void warn_of_key_seen_by(const struct options *o, const json_t *key, const char *user)
 {
-    const json_t *first = json_array_get(json_object_get(key, "seen_by"), 0);
     const char *name = jsonr_get_string(key, "name");
     if (!has_secret(key)) {
         cli_error(EXIT_DONE,
                   "warning: %s has bound the key %s; if that person controls its subject, run "
                   "confman project key remove %s %s",
-                  terminal_escape_single_line(json_string_value(first)), name, o->args[2], name);
+                  terminal_escape_single_line(user), name, o->args[2], name);
         return;
     }
     cli_error(EXIT_DONE,
               "warning: %s has seen the key %s, which still works; an owner replaces it with "
               "confman project key rotate %s %s",
-              terminal_escape_single_line(json_string_value(first)), name, o->args[2], name);
+              terminal_escape_single_line(user), name, o->args[2], name);
+}
+
+static void warn_of_key(const struct options *o, const json_t *key)
+{
+    const json_t *first = json_array_get(json_object_get(key, "seen_by"), 0);
+    warn_of_key_seen_by(o, key, json_string_value(first));
+}
+
+static void warn_of_environment(const struct options *o, const json_t *environment)
+{
+    const char *name = jsonr_get_string(environment, "name");
+    cli_error(EXIT_DONE,
+              "warning: %s leaves the personal environment %s behind; remove it with confman "
+              "environment remove %s --project %s",
+              terminal_escape_single_line(jsonr_get_string(environment, "created_by")), name, name,
+              o->args[2]);
+}
+
+static bool is_held_by(const json_t *key, const char *user)
+{
+    const json_t *holders = json_object_get(key, "holders");
+    for (size_t i = 0; i < json_array_size(holders); i++)
+        if (span_is(jsonr_string_to_span(json_array_get(holders, i)), user))
+            return true;
+    return false;
+}
+
+/* The response to a dry run names nothing, so this reads the project's keys and environments. */
+static void warn_in_dry_run(const struct options *o, struct arena *arena)
+{
+    const char *user = o->args[3];
+    struct buf path;
+    json_t *one;
+    size_t i;
+    buf_open(&path, arena->alloc);
+    buf_format(&path, "/v1/projects/%s", o->args[2]);
+    json_t *project = door_try(o, "GET", &path, SPAN_NONE);
+    buf_reset(&path);
+    buf_format(&path, "/v1/projects/%s/environments", o->args[2]);
+    json_t *list = door_try(o, "GET", &path, SPAN_NONE);
+    fflush(stdout);
+    bool muted = cli_mute_errors(false);
+    json_array_foreach(json_object_get(list, "environments"), i, one)
+    {
+        if (jsonr_get_bool(one, "personal") && span_is(jsonr_get_text(one, "created_by"), user))
+            warn_of_environment(o, one);
+    }
+    json_array_foreach(json_object_get(project, "keys"), i, one)
+    {
+        if (is_held_by(one, user) && !jsonr_get_bool(one, "disabled") &&
+            !span_is(jsonr_get_text(one, "role"), "public"))
+            warn_of_key_seen_by(o, one, user);
+    }
+    cli_mute_errors(muted);
+    json_decref(list);
+    json_decref(project);
+    buf_close(&path);
 }
 
 /* A new key is shown only once, so it is printed before the next rotation can fail. */
@@ -79,6 +135,9 @@ int cli_change_member(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "project member: --grace needs --rotate-keys");
     int status = request_read(o, arena, &answer);
     json_t *keys = json_object_get(answer, "seen_keys");
+    const json_t *left = json_object_get(answer, "left_environments");
+    if (status == EXIT_DRY_RUN && strcmp(o->args[1], "remove") == 0)
+        warn_in_dry_run(o, arena);
     if (status != EXIT_DONE) {
         json_decref(answer);
         return status;
@@ -86,6 +145,8 @@ int cli_change_member(const struct options *o, struct arena *arena)
     if (!o->json)
         puts("OK");
     fflush(stdout);
+    for (i = 0; i < json_array_size(left); i++)
+        warn_of_environment(o, json_array_get(left, i));
     bool rotates = wants_rotation(o, keys);
     json_array_foreach(keys, i, key)
     {
