@@ -5,7 +5,7 @@ import { verdict } from "./parts.js";
 import { shortEnvironment } from "./scope.js";
 
 /**
- * @typedef {{name?: string, approvals: number, rollout: boolean}} Guard
+ * @typedef {{name?: string, other_project?: boolean, approvals: number, rollout: boolean}} Guard
  * @typedef {{environment: string, value: unknown}} Source
  * @typedef {{kind: string, key: string, from?: Source, to?: Source}} Inherited
  * @typedef {object} Reached
@@ -29,8 +29,8 @@ function nameGuard(name) {
 }
 
 /** @param {Guard} guard */
-function describeGuard({ name, approvals, rollout }) {
-  const subject = nameGuard(name);
+function describeGuard({ name, other_project, approvals, rollout }) {
+  const subject = other_project ? "the review of another project" : nameGuard(name);
   const demands = [approvals && plural(approvals, "approval"), rollout && "a rollout"];
   return demands.some(Boolean)
     ? `${subject} requires ${demands.filter(Boolean).join(" and ")}`

@@ -18,6 +18,8 @@ static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
         fprintf(to, "  review of project %s", terminal_escape_single_line(strchr(name, ':') + 1));
     else if (name)
         fprintf(to, "  guard \"%s\"", terminal_escape_single_line(name));
+    else if (jsonr_get_bool(guard, "other_project"))
+        fputs("  review of another project", to);
     else
         fputs("  a guard of keys that you cannot read", to);
     if (waived) {

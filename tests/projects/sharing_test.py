@@ -203,6 +203,9 @@ class ConfigTest(Case):
         self.billing.publish(self.change(self.ours, "${lax/rate}", "prod"))
         self.assertIn("guard_approvals", owner.expect(409, "PUT", write, dict(value="2")).text)
         draft = owner.post("drafts", dict(changes=[self.change("lax/rate", "2", "prod")]))["id"]
+        shown = self.cli(lax, "owner").must("draft", "show", draft)
+        self.assertIn("review of another project", shown)
+        self.assertNotIn("guard", shown)
         listed = self.billing.rest["approver"].get("drafts?project=billing")["items"]
         self.assertIn(draft, [one["id"] for one in listed])
         self.billing.rest["approver"].post("drafts/%d:approve" % draft, {})
@@ -295,6 +298,34 @@ class ConfigTest(Case):
             self.assertIn("config\t%s\tshop\tbilling\tdev staging prod" % self.theirs,
                           self.cli(team, "viewer").must("project", "shares"))
 
+    def test_ending_it_names_every_environment(self):
+        self.refer()
+        self.billing.rest["developer"].set_config(self.ours, "plain", "dev")
+        self.assertIn("in environments staging, prod;", self.refused(
+            409, "project_conflict", self.owner, "DELETE", self.share_path("config")))
+
+    def test_both_timelines_show_it(self):
+        self.refer()
+        self.owner.delete(self.share_path("config") + "&force=true")
+        self.billing.publish(self.change(self.ours, "plain"))
+        Team(self.root, "third")
+        self.share("config", "third")  # This also removes the record of the ended share.
+        for team, actions in ((self.billing, ["deleted", "created"]),
+                              (self.shop, ["created", "deleted", "created"])):
+            events = team.rest["viewer"].get(
+                "timeline?kind=share&project=%s&prefix=%s" % (team.name, self.theirs))["items"]
+            self.assertEqual([x["action"] for e in events for x in e["changes"]], actions)
+        self.assertIn("a config of project shop, with project billing",
+                      self.cli(self.billing, "viewer").must("timeline"))
+        self.assertEqual(self.billing.rest["owner"].get(
+            "timeline?kind=share&project=third")["items"], [])
+
+    def test_an_unshared_one_says_who_can_help(self):
+        for name in (self.theirs, self.theirs + "-missing"):
+            self.assertIn("can share it with confman project share", self.cli(
+                self.billing, "developer").run("config", "set", self.name, "${%s}" % name,
+                                               "-e", "dev").stderr)
+
     def test_a_new_project_inherits_no_share(self):
         def create():
             self.root.put("projects/brief", dict(owner=self.billing.user("viewer")))
@@ -350,6 +381,20 @@ class OwnEnvironmentTest(Case):
         team.rest["developer"].set_config("told/a", "plain", "told.qa")
         self.assertNotIn("missing_secrets",
                          team.rest["owner"].post(team.path + "/keys", dict(environment="qa")))
+
+    def test_an_override_does_not_read_the_reference(self):
+        team = Team(self.root, "over")
+        owner = self.cli(team, "owner")
+        self.put_secrets()
+        self.add(team, "owner", "qa", "staging")
+        self.share("secret", "over")
+        refer = ("config", "set", "a", self.secret_ref, "-e", "staging")
+        self.assertNotEqual(owner.run(*refer).returncode, 0)
+        owner.must("config", "set", "a", "none", "-e", "qa")
+        owner.must(*refer)
+        team.rest["owner"].expect(422, "DELETE", "config/over/a?environment=over.qa")
+        self.assertIn("cannot start with " + self.secret_ref,
+                      owner.expect(0, "environment", "add", "qa3", "--parent", "staging").stderr)
 
     def test_a_name_gives_no_access(self):
         small = Team(self.root, "small", environments=["dev"], review=[])
@@ -415,10 +460,63 @@ class SegmentTest(Case):
         self.billing.rest["dev"].expect(403, "GET", "segments/shop.private")
         self.assertIn("uses the segment shop.vip", self.refused(
             409, "project_conflict", self.owner, "DELETE", self.share_path("segment", name="vip")))
-        self.assertIn("still evaluates", self.owner.delete(
+        self.assertIn("in environments dev, prod, and cannot read it", self.owner.delete(
             self.share_path("segment", name="vip") + "&force=true")["warning"])
         self.billing.rest["dev"].expect(403, "GET", "segments/shop.vip")
-        self.assertTrue(self.evaluate("bob"))
+        for user in ("ann", "bob"):
+            self.assertIn("no longer shared", self.billing.rest["prod"].expect(
+                400, "POST", "/ofrep/v1/evaluate/flags/billing.perk",
+                dict(context=dict(targetingKey=user))).text)
+        self.publish_segment("ann")
+        self.share("segment", name="vip")
+        self.assertEqual((self.evaluate("ann"), self.evaluate("bob")), (True, False))
+
+    def test_no_draft_or_rollback_brings_it_back(self):
+        self.shop.publish(dict(self.change("shop.old", dict(condition=True)), kind="segment"))
+        self.share("segment", name="old")
+        flag = dict(FLAG, targeting={"if": [{"$ref": "shop.old"}, "on", None]})
+        change = dict(self.change("billing.back", flag, "prod"), kind="flag")
+        self.billing.publish(change)
+        self.billing.publish(dict(change, value=FLAG))
+        draft = self.billing.rest["developer"].post("drafts", dict(changes=[change]))["id"]
+        self.billing.rest["approver"].post("drafts/%d:approve" % draft, {})
+        self.owner.delete(self.share_path("segment", name="old"))
+        approver = self.cli(self.billing, "approver")
+        for words in (("draft", "publish", draft),
+                      ("flag", "rollback", "back", "-e", "prod", "--emergency", "it is down")):
+            self.assertIn("gets no segment shop.old", approver.run(*words).stderr)
+        self.assertIn("permission denied", approver.run(
+            "flag", "explain", "back", "-e", "prod", "--definition", json.dumps(flag)).stderr)
+
+    def test_an_ended_share_tells_nothing(self):
+        for project in ("giver", "taker"):
+            self.root.put("projects/" + project, dict(
+                environments=["dev"], review=[],
+                owner=(self.shop if project == "giver" else self.billing).user("viewer")))
+        giver, taker = (
+            self.node.cli.using(team.tokens["viewer"], env=dict(CONFMAN_PROJECT=project))
+            for team, project in ((self.shop, "giver"), (self.billing, "taker")))
+        giver.must("segment", "set", "vip", "--users", "ann", "-e", "dev")
+        for name in ("giver.vip", "giver.missing"):
+            self.assertIn("an owner of project giver can share one", taker.run(
+                "flag", "set", "perk", "--rule", 'segment "%s"' % name, "-e", "dev").stderr)
+        giver.must("project", "share", "segment", "vip", "--with", "taker")
+        taker.must("flag", "set", "perk", "--rule", 'segment "giver.vip"', "-e", "dev")
+
+        def explain(user):
+            done = taker.run("flag", "explain", "perk", "targetingKey=" + user, "-e", "dev")
+            return (done.stdout + done.stderr).replace(user, "USER")
+        self.assertNotEqual(explain("ann"), explain("bob"))
+        giver.must("project", "unshare", "segment", "vip", "--with", "taker", "--force")
+        self.assertEqual(explain("ann"), explain("bob"))
+        self.assertIn("no longer shared", explain("ann"))
+        for project in ("giver", "taker"):
+            self.assertIn("flags of project taker use the segment giver.vip", self.refused(
+                409, "project_conflict", self.root, "DELETE", "projects/" + project))
+        taker.must("flag", "disable", "perk", "-e", "dev")
+        self.assertNotIn("no longer shared", explain("ann"))
+        taker.must("flag", "delete", "perk", "-e", "dev", "--yes")
+        self.root.delete("projects/giver")
 
 
 class LimitsTest(Case):

@@ -92,6 +92,8 @@ static void write_guard(const struct jdoc *guard, struct buf *out)
     } else if (jdoc_get(guard, "name")) {
         buf_text(out, ", guard ");
         yaml_write_string(jdoc_get_text(guard, "name"), out);
+    } else if (jdoc_get_bool(guard, "other_project")) {
+        buf_text(out, ", review of another project");
     } else {
         buf_text(out, ", a guard of keys that you cannot read");
     }

@@ -52,7 +52,7 @@ struct prerequisite_checker {
      * kind of thing, such as "shared rule". NULL if it was denied because the work budget ran
      * out. */
     const char *denied_kind;
-    struct span denied_name, denied_in;
+    struct span denied_name, denied_in; /* No environment is named for an unshared segment. */
 };
 
 static bool exceeds_budget(struct prerequisite_checker *c, size_t work)
@@ -223,10 +223,27 @@ static bool is_shared_with_project(struct prerequisite_checker *c, struct span s
     return c->project.len && share_is_live(c->kv, s, &c->scratch);
 }
 
+/* True if the name is that of another project's segment, which the caller may not read. It need not
+ * exist, so that the refusal does not tell whether it does. */
+static bool is_unshared(struct prerequisite_checker *c, struct span name)
+{
+    struct span owner = project_name_of(name);
+    if (!c->project.len || span_equal(owner, c->project) || !project_exists(c->kv, owner) ||
+        is_shared_with_project(c, name))
+        return false;
+    for (struct level *l = c->scope; l; l = l->next_in_scope)
+        if (exceeds_budget(c, IMPACT_LOOKUP_COST) || find_rule(c, l, name) >= 0 ||
+            may_read(c, segment_key(&c->scratch, l->name, name), SPAN_NONE))
+            return false;
+    return true;
+}
+
 /* True if the caller may not read the shared rule `first`, or a rule that it refers to. */
 static bool rule_is_denied(struct prerequisite_checker *c, struct span first)
 {
     struct rule_name start = { first, NULL }, *stack = &start;
+    if (is_unshared(c, first))
+        return deny(c, "segment", first, SPAN_NONE);
     while (stack) {
         struct span name = stack->name;
         stack = stack->next;
@@ -486,7 +503,13 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
     c->denied_kind = NULL;
     arena_open(&c->scratch, arena->alloc);
     bool denied = put_is_denied(c, put, out);
-    if (denied && c->denied_kind)
+    if (denied && c->denied_kind && !c->denied_in.len)
+        out->message = arena_format_span(arena,
+                                         "project %.*s gets no segment %.*s; an owner of project "
+                                         "%.*s can share one with confman project share",
+                                         SPAN_ARG(c->project), SPAN_ARG(c->denied_name),
+                                         SPAN_ARG(project_name_of(c->denied_name)));
+    else if (denied && c->denied_kind)
         out->message = arena_format_span(
             arena, "a flag would use the %s %.*s, which needs the verb read in environment %.*s",
             c->denied_kind, SPAN_ARG(c->denied_name), SPAN_ARG(c->denied_in));

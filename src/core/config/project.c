@@ -193,13 +193,32 @@ static bool inherits(const struct reference_check *c, struct span heir, struct s
     return span_list_contains(chain, levels, ancestor);
 }
 
+bool project_environment_gets(const struct kv *kv, struct span reader, enum keys_prefix_id kind,
+                              struct span environment, struct span name, struct arena *arena)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_current_ancestry(kv, reader, arena, chain);
+    for (size_t i = 0; i < levels; i++) {
+        if (span_equal(chain[i], environment))
+            return true;
+        if (kv_get(kv, ARENA_JOIN(arena, keys_prefix(kind), chain[i], SPAN("/"), name), 0))
+            return false;
+    }
+    return false;
+}
+
+static bool reads_written(const struct reference_check *c, struct span reader)
+{
+    return project_environment_gets(c->kv, reader, KEYS_CONFIG, c->environment, c->name, c->arena);
+}
+
 static void check_environment(struct reference_check *c, const struct project *p,
                               const struct reference *r)
 {
     struct project_names readers = project_environment_names(c->kv, p, c->arena);
     for (size_t i = 0; i < readers.n && !c->error; i++) {
         struct span reader = readers.items[i];
-        if (inherits(c, reader, c->environment) && !inherits(c, reader, r->environment))
+        if (reads_written(c, reader) && !inherits(c, reader, r->environment))
             c->error = arena_format(c->arena,
                                     "${%.*s} names an environment that the application in %.*s "
                                     "cannot read; write ${%.*s}, or copy the value",
@@ -238,7 +257,7 @@ static void check_keys(struct reference_check *c, const struct project *p,
             : NULL;
     for (size_t i = 0; i < n && !c->error; i++) {
         const struct project_key *k = &keys[i];
-        if (k->role.kind != PROJECT_APP || !inherits(c, k->role.environment, c->environment) ||
+        if (k->role.kind != PROJECT_APP || !reads_written(c, k->role.environment) ||
             account_is_disabled(kv_value(k->account), c->arena))
             continue;
         struct request read = { .type = REQUEST_RANGE,

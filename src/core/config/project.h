@@ -38,6 +38,11 @@ bool project_guard_covers_schema(const struct config_callbacks *world, struct sp
  * shared config by referring to it. */
 bool schema_is_foreign_to(const struct kv *kv, struct span schema, struct span cause);
 
+/* True if `reader` gets the config or flag `name` from `environment`, because it is or inherits
+ * from that environment, and nothing nearer overrides it. `kind` is KEYS_CONFIG or KEYS_FLAG. */
+bool project_environment_gets(const struct kv *kv, struct span reader, enum keys_prefix_id kind,
+                              struct span environment, struct span name, struct arena *arena);
+
 /* ---- mistakes that a project refuses ----
  *
  * A caller who has no access to the key learns nothing about the project from these checks. */

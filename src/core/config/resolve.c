@@ -97,6 +97,21 @@ static bool charge_parse(struct resolve_context *r, struct span json, struct spa
                           reference);
 }
 
+/* The advice depends only on the names, so it does not tell whether the target exists. */
+static const char *why_denied(const struct resolve_context *r, const struct frame *at,
+                              struct span target)
+{
+    struct span environment, name = SPAN_NONE, owner = project_name_of(target);
+    if (span_starts(at->key, keys_prefix(KEYS_CONFIG)))
+        config_split_key(at->key, &environment, &name);
+    return owner.len && !span_equal(owner, project_name_of(name)) &&
+                   !span_starts(target, SPAN(PROJECT_SHARED_PREFIX)) &&
+                   project_exists(r->kv, project_name_of(name))
+               ? "may not be read by this user; if it is another project's, an owner of that "
+                 "project can share it with confman project share"
+               : "may not be read by this user";
+}
+
 /* ---- configs ---- */
 
 static struct span key_of(const struct kv_op *op)
@@ -202,7 +217,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
         fresh = false;
     }
     if (!fresh && !config_caller_may_read(r->world, full))
-        return fail_reference(r, ERR_PERMISSION_DENIED, "may not be read by this user", reference);
+        return fail_reference(r, ERR_PERMISSION_DENIED, why_denied(r, at, key), reference);
     if (!there)
         return fail_reference(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
     if (is_cycle(r, at, full, environment))

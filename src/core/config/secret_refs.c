@@ -349,7 +349,8 @@ static bool check_reach(const struct written_config *k, const struct secret_use 
         arena_format(k->c->scratch,
                      "leads outside the folders of project %.*s, to a secret that you "
                      "may not reveal; the project's own secrets are "
-                     "${secret:%.*s/@env/PATH#FIELD}, and another project's owner can share one",
+                     "${secret:%.*s/@env/PATH#FIELD}, and another project's owner can share one "
+                     "with confman project share",
                      SPAN_ARG(project), SPAN_ARG(project)));
 }
 

@@ -1,12 +1,19 @@
 /* Plans to give and end shares, and checks the references that go through them. */
 #include "core/config/sharing.h"
 #include "base/format.h"
+#include "base/hash.h"
+#include "base/map.h"
 #include "base/text.h"
 #include "core/config/config_int.h"
+#include "core/config/project.h"
 #include "core/config/secret_refs.h"
+#include "core/project/plan.h"
 #include "core/rollout/rollout.h"
 
-enum { SWEPT_MAX = 16 }; /* ended shares that one write removes once nothing refers to them */
+enum {
+    SWEPT_MAX = 16, /* ended shares that one write removes once nothing refers to them */
+    NAMED_MAX = 20, /* environments in one message */
+};
 
 /* ---- the references of a shared config ---- */
 
@@ -117,8 +124,32 @@ struct use_search {
     const struct kv *kv;
     const struct share *share;
     struct arena *arena;
-    const char *found; /* says what uses the share, without the names that are the reader's */
+    struct map seen;             /* the hashes of the reader's keys that use the share */
+    struct project_names places; /* the reader's environments */
+    bool *breaks;                /* for each of them */
+    struct span written_in;      /* the environment of one of those keys */
+    const char *through;         /* describes a shared config that uses it */
 };
+
+/* Notes the environments that get the reader's config or flag `key`, which is in `environment`. */
+static void note_heirs(struct use_search *u, struct span key, enum reference_kind kind,
+                       struct span environment, struct span name)
+{
+    struct arena scratch;
+    if (map_get(&u->seen, hash_bytes(key, 0)))
+        return;
+    map_set(&u->seen, hash_bytes(key, 0), u);
+    u->written_in = arena_copy(u->arena, environment);
+    arena_open(&scratch, u->arena->alloc);
+    for (size_t i = 0; i < u->places.n; i++) {
+        u->breaks[i] =
+            u->breaks[i] || project_environment_gets(u->kv, u->places.items[i],
+                                                     kind == LINK_CONFIG ? KEYS_CONFIG : KEYS_FLAG,
+                                                     environment, name, &scratch);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+}
 
 static bool visit_referrer(void *context, struct span key)
 {
@@ -126,17 +157,40 @@ static bool visit_referrer(void *context, struct span key)
     struct share through = { .reader = u->share->reader, .kind = SHARE_CONFIG };
     enum reference_kind kind;
     struct span environment;
-    if (u->found || !link_parse_store_key(key, &kind, &environment, &through.name))
-        return !u->found;
+    if (!link_parse_store_key(key, &kind, &environment, &through.name))
+        return true;
     through.owner = project_name_of(through.name);
     if (span_equal(through.owner, through.reader))
-        u->found = arena_format(u->arena, "in environment %.*s", SPAN_ARG(environment));
-    else if (kind == LINK_CONFIG && share_is_live(u->kv, through, u->arena))
-        u->found =
+        note_heirs(u, key, kind, environment, through.name);
+    else if (!u->through && kind == LINK_CONFIG && share_is_live(u->kv, through, u->arena))
+        u->through =
             span_equal(through.owner, u->share->owner)
                 ? arena_format(u->arena, "through the shared config %.*s", SPAN_ARG(through.name))
                 : "through a config of another project";
-    return !u->found;
+    return true;
+}
+
+/* Does not name the reader's configs and flags, which the owner may not see. */
+static const char *describe_use(const struct use_search *u)
+{
+    struct buf b;
+    size_t n = 0;
+    if (!u->written_in.len)
+        return u->through;
+    for (size_t i = 0; i < u->places.n; i++)
+        n += u->breaks[i];
+    buf_open(&b, u->arena->alloc);
+    buf_text(&b, n > 1 ? "in environments" : "in environment");
+    if (!n) /* Every environment overrides the reference. */
+        buf_format(&b, " %.*s", SPAN_ARG(u->written_in));
+    for (size_t i = 0, named = 0; i < u->places.n && named < NAMED_MAX; i++)
+        if (u->breaks[i])
+            buf_format(&b, "%s %.*s", named++ ? "," : "", SPAN_ARG(u->places.items[i]));
+    if (n > NAMED_MAX)
+        buf_format(&b, " and %zu more", n - NAMED_MAX);
+    if (u->through)
+        buf_format(&b, ", and %s", u->through);
+    return arena_take_text(u->arena, &b);
 }
 
 static void search_links(struct use_search *u, enum reference_kind kind, bool exactly,
@@ -171,15 +225,18 @@ static void search_rollouts(struct use_search *u)
 static const char *find_use(const struct config_callbacks *world, const struct kv *kv,
                             const struct share *s, struct arena *arena)
 {
-    struct use_search u = { world, kv, s, arena, NULL };
+    struct use_search u = { .world = world, .kv = kv, .share = s, .arena = arena };
     struct project reader;
     if (!project_load(kv, s->reader, arena, &reader))
         return NULL;
     struct project_scope scope = project_scope(kv, &reader, arena);
+    u.places = project_environment_names(kv, &reader, arena);
+    u.breaks = ARENA_ARRAY(arena, bool, u.places.n + 1);
+    map_open(&u.seen, arena->alloc);
     if (s->kind == SHARE_SECRET)
         search_links(&u, LINK_SECRET, false, s->owner,
                      ARENA_JOIN(arena, SPAN(SECRET_ENV_FOLDER), s->name));
-    for (size_t i = 0; i < scope.n && !u.found; i++) {
+    for (size_t i = 0; i < scope.n; i++) {
         struct span place = scope.items[i].name;
         if (s->kind == SHARE_SECRET)
             search_links(&u, LINK_SECRET, false, s->owner,
@@ -191,7 +248,46 @@ static const char *find_use(const struct config_callbacks *world, const struct k
             search_links(&u, LINK_CONFIG, true, place, s->name);
     }
     search_rollouts(&u);
-    return u.found;
+    map_close(&u.seen);
+    return describe_use(&u);
+}
+
+/* ---- segments whose share has ended ---- */
+
+bool sharing_withholds_segment(const struct kv *kv, struct span segment, struct span flag,
+                               struct arena *arena)
+{
+    struct share s = { project_name_of(segment), project_name_of(flag), SHARE_SEGMENT, segment,
+                       false };
+    return !span_equal(s.owner, s.reader) && share_load(kv, &s, arena) && s.ended;
+}
+
+static const char *find_used_segment(const struct config_callbacks *world, const struct kv *kv,
+                                     struct span project, struct arena *arena)
+{
+    struct shares both[] = { shares_given(kv, project, arena),
+                             shares_received(kv, project, arena) };
+    for (size_t k = 0; k < 2; k++)
+        for (size_t i = 0; i < both[k].n; i++) {
+            const struct share *s = &both[k].items[i];
+            const char *use = s->kind == SHARE_SEGMENT ? find_use(world, kv, s, arena) : NULL;
+            if (use)
+                return arena_format(arena,
+                                    "flags of project %.*s use the segment %.*s %s; remove those "
+                                    "rules first",
+                                    SPAN_ARG(s->reader), SPAN_ARG(s->name), use);
+        }
+    return NULL;
+}
+
+enum err sharing_plan_deletion(const struct config_callbacks *world, const struct kv *kv,
+                               struct span project, struct arena *arena, struct project_plan *out)
+{
+    enum err e = project_plan_delete(kv, world->machine->auth, project, arena, out);
+    if (e != ERR_OK)
+        return e;
+    out->detail = find_used_segment(world, kv, project, arena);
+    return out->detail ? ERR_PROJECT_CONFLICT : ERR_OK;
 }
 
 /* ---- plans ---- */
@@ -301,14 +397,14 @@ static const char *describe_withheld(const struct kv *kv, const struct share *s,
     return arena_take_text(arena, &b);
 }
 
-/* Since the share ended, the config may have changed without the reader's review. Sharing it again
+/* Since the share ended, the object may have changed without the reader's review. Sharing it again
  * must not bring that value into an environment where nobody else has seen it. */
 static const char *check_revival(const struct config_callbacks *world, const struct kv *kv,
                                  const struct share *s, const struct project *reader,
                                  struct arena *arena)
 {
     struct project owner;
-    if (s->kind != SHARE_CONFIG || !project_load(kv, s->owner, arena, &owner))
+    if (s->kind == SHARE_SECRET || !project_load(kv, s->owner, arena, &owner))
         return NULL;
     struct project_scope ours = project_scope(kv, reader, arena);
     struct project_scope theirs = project_scope(kv, &owner, arena);
@@ -381,7 +477,8 @@ enum err sharing_plan_end(const struct config_callbacks *world, const struct kv 
         out->warning = arena_format(
             arena, "project %.*s still refers to %s %s, and cannot read it%s", SPAN_ARG(s->reader),
             what, use,
-            s->kind == SHARE_SEGMENT ? "; the server still evaluates those flags with it" : "");
+            s->kind == SHARE_SEGMENT ? "; those flags now fail, and applications use their defaults"
+                                     : "");
     bool keeps_record = use && s->kind != SHARE_SECRET;
     out->txn = build_txn(
         world, kv, s,

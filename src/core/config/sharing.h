@@ -4,6 +4,7 @@
 #include "core/config/config.h"
 #include "core/project/share.h"
 
+struct project_plan;
 struct reference;
 
 struct share_plan {
@@ -18,6 +19,15 @@ enum err sharing_plan_give(const struct config_callbacks *world, const struct kv
 enum err sharing_plan_end(const struct config_callbacks *world, const struct kv *kv,
                           const struct share *s, bool forced, struct arena *arena,
                           struct share_plan *out) MUST_CHECK;
+
+/* Like project_plan_delete, but also refuses while flags use a segment that the project gives or
+ * gets. Without the record of the share, nothing would withhold the segment from them. */
+enum err sharing_plan_deletion(const struct config_callbacks *world, const struct kv *kv,
+                               struct span project, struct arena *arena,
+                               struct project_plan *out) MUST_CHECK;
+/* True if the segment's owner has ended its share with the flag's project. */
+bool sharing_withholds_segment(const struct kv *kv, struct span segment, struct span flag,
+                               struct arena *arena);
 
 /* Returns why a project with which this config is shared could not resolve its value, or NULL. */
 const char *sharing_reference_error(const struct kv *kv, const struct change *x,

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/flagset/segment.h"
+#include "core/flagset/withheld.h"
 #include "wire/jdoc/jdoc.h"
 
 enum {
@@ -108,7 +109,7 @@ struct builder {
     struct shared_translations shared;
     struct arena arena, flag_arena;
     struct buf json;
-    struct chain *chains; /* one for each flag of the part */
+    struct chain *chains;         /* one for each flag of the part */
     struct segment_use *segments; /* one for each segment of the set */
     uint64_t shared_digest;       /* of all shared segments */
     size_t work, bytes;
@@ -258,6 +259,7 @@ static struct item *build_flag(struct builder *b, size_t i, struct item *previou
     struct flag_segments segments = { .builder = b };
     segment_visit_references(definition, b->bundle->alloc, add_segment, &segments);
     bool is_over = b->bytes > FLAGRULE_BUNDLE_BYTES_MAX;
+    segments.hidden |= flagset_find_withheld(r->set, source.name, definition).len > 0;
     source.hides_rule = segments.hidden;
     /* Other flags and hidden shared rules can change what the same definition compiles to. */
     const struct flag *f = source.hides_rule || may_mention(definition, SPAN("prerequisites"))

@@ -1,5 +1,7 @@
 #include "core/flagset/flagset_int.h"
 #include "base/check.h"
+#include "base/format.h"
+#include "core/flag/flag_int.h"
 #include "core/flagset/segment.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -143,10 +145,16 @@ static const struct flag *compile(struct flagset *s, struct span name, struct sp
     *why = NULL;
     ++*s->all->counts.compiled;
     flagset_load_segments(s, definition);
-    enum err e = flag_compile(name, arena_copy(arena, definition), s->rules, arena, &flag, fault);
-    if (e == ERR_OK)
+    struct span withheld = flagset_find_withheld(s, name, definition);
+    enum err e = flag_compile(name, arena_copy(arena, definition), withheld.len ? NULL : s->rules,
+                              arena, &flag, fault);
+    if (e == ERR_OK && (!withheld.len || flag->disabled || flag->killed))
         return flag;
-    *why = arena_text(arena, span_text(fault[0] ? fault : "the definition is too large"));
+    struct span text = span_text(fault[0] ? fault : "the definition is too large");
+    if (withheld.len)
+        text = ARENA_JOIN(arena, SPAN("the segment "), withheld,
+                          SPAN(" is no longer shared; remove it from the rules"));
+    *why = arena_text(arena, text);
     return NULL;
 }
 

@@ -2,6 +2,7 @@
 #pragma once
 #include "base/vec.h"
 #include "core/flagset/part.h"
+#include "core/flagset/withheld.h"
 #include "core/usage/usage.h"
 
 struct jdoc;
@@ -25,12 +26,12 @@ struct flagset {
     struct span environment; /* in the arena; the first level */
     struct span levels[FLAGSET_LEVELS_MAX];
     size_t n_levels;
-    struct arena arena;         /* of what is shared */
-    struct fval shared;         /* all segments; an object */
+    struct arena arena;           /* of what is shared */
+    struct fval shared;           /* all segments; an object */
     struct fval_member *segments; /* its members */
     uint32_t n_shared;            /* see flagset_count_shared */
-    struct shared_rules *rules; /* the same, for compiling */
-    uint8_t *portability;       /* document.c caches here what each segment asks of flagd */
+    struct shared_rules *rules;   /* the same, for compiling */
+    uint8_t *portability;         /* document.c caches here what each segment asks of flagd */
     VEC(struct entry *) entries;
     bool over;             /* there are more than are here */
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
@@ -55,8 +56,9 @@ struct flagsets {
     flagset_chain *chain;
     flagset_serve *serve; /* NULL: flags are as they are stored */
     const void *serve_context;
-    struct usage_table *usage; /* NULL: nothing is counted */
-    struct flagset *first;     /* the one asked for last */
+    flagset_withholds *withholds; /* NULL if nothing is withheld */
+    struct usage_table *usage;    /* NULL: nothing is counted */
+    struct flagset *first;        /* the one asked for last */
     size_t n;
     uint64_t epoch;      /* see flagsets_epoch */
     uint64_t generation; /* of the set that was made or changed last */

@@ -19,7 +19,8 @@ extern const char *const share_kind_words[SHARE_KINDS];
 enum share_kind share_kind_parse(struct span word);
 
 /* The value of a share that was ended while the reader still referred to it. It gives no access. It
- * only keeps those references from blocking the owner's changes (core/config/guard/shared.c). */
+ * keeps those references from blocking the owner's changes (core/config/guard/shared.c), and makes
+ * the flags that use a segment fail. */
 #define SHARE_ENDED "{\"ended\":true}"
 
 struct share {

@@ -7,7 +7,7 @@
 #include "core/arrival/arrival.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/origin.h"
-#include "core/project/project.h"
+#include "core/project/share.h"
 #include "core/rollout/rollout.h"
 #include "core/rollout/client_error.h"
 #include "core/secret/secret.h"
@@ -28,6 +28,7 @@ static const struct source {
     { KEYS_SCHEMA, false, "schema" },
     { KEYS_GUARD, false, "guard" },
     { KEYS_PROJECT, false, "project" },
+    { KEYS_SHARE, false, "share" },
     { KEYS_SECRET, true, "secret" },
     { KEYS_NAMESPACE, false, "namespace" },
     { KEYS_TRANSIT, false, "transit key" },
@@ -257,6 +258,14 @@ static bool split_and_match(const struct timeline_query *query, const struct sou
     struct span rest = span_from(key, keys_prefix((enum keys_prefix_id)s->row).len);
     out->row = s->row;
     out->name = rest;
+    struct share share;
+    if (share_key_parse(key, &share)) { /* It belongs to both projects. */
+        out->name = share.name;
+        return span_starts(out->name, query->prefix) && wants_name(query, out->name) &&
+               !query->has_scope &&
+               (!query->project.len || span_equal(share.owner, query->project) ||
+                span_equal(share.reader, query->project));
+    }
     if (s->scoped) {
         const uint8_t *slash = rest.len ? memchr(rest.data, '/', rest.len) : NULL;
         size_t len = slash ? (size_t)(slash - rest.data) : rest.len;
@@ -312,6 +321,24 @@ static bool is_undoable(const struct kv *kv, const struct kv_write *w, struct ar
     return !flag_is_only_switched_off(was && !was->tombstone ? was : NULL, v, arena);
 }
 
+/* An ended share may keep its record, so the action follows from whether the share is live. Returns
+ * false if the write does not change that. */
+static bool describe_share(const struct kv *kv, const struct kv_version *v,
+                           struct timeline_change *c, struct arena *arena)
+{
+    const struct kv_version *was = NULL;
+    struct share s;
+    if (!share_key_parse(kv_key(v), &s))
+        return false;
+    (void)kv_versions(kv, kv_key(v), v->mod_revision - 1, &was, 1);
+    bool ends = v->tombstone || span_is(kv_value(v), SHARE_ENDED);
+    c->action = ends ? TIMELINE_DELETED : TIMELINE_CREATED;
+    c->version = 0;
+    c->more = arena_format_span(arena, "a %s of project %.*s, with project %.*s",
+                                share_kind_words[s.kind], SPAN_ARG(s.owner), SPAN_ARG(s.reader));
+    return !ends || !was || was->tombstone || !span_is(kv_value(was), SHARE_ENDED);
+}
+
 static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
                       struct timeline_change c, const struct timeline_callbacks *sight,
                       struct arena *arena)
@@ -331,6 +358,8 @@ static void add_write(struct timeline *t, const struct kv *kv, const struct kv_w
                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_get_cumulative_version_number(v);
+    if (c.row == KEYS_SHARE && !describe_share(kv, v, &c, arena))
+        return;
     if (!in_time_range(t->query, c.place.at_ms, c.place) || !is_by(t->query, &c, kv, arena) ||
         !sight->may(sight->context, kv_key(v)))
         return;
@@ -535,7 +564,7 @@ static struct span range_of(const struct timeline *t, const struct source *s, st
         buf_span(&b, t->query->scope);
         buf_u8(&b, '/');
     }
-    if (!s->scoped || t->query->has_scope)
+    if (s->scoped ? t->query->has_scope : s->row != KEYS_SHARE)
         buf_span(&b, t->query->prefix);
     struct span from = arena_take(arena, &b);
     *end = kv_prefix_end(from, arena);

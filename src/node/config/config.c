@@ -1,6 +1,8 @@
 /* The subsystem callbacks of the config module. */
 #include "base/check.h"
 #include "core/config/guard/legacy.h"
+#include "core/config/sharing.h"
+#include "core/flagset/withheld.h"
 #include "core/region/table/table.h"
 #include "core/rollout/rollout.h"
 #include "core/txn/txn.h"
@@ -31,6 +33,7 @@ static bool open(struct node *n)
     c->links = links_open(&n->alloc);
     c->rollouts = rollout_index_open(&n->alloc);
     flagsets_serve(c->flags, serve_flag, c->rollouts);
+    flagsets_withhold(c->flags, sharing_withholds_segment);
     c->usage = usage_open(&n->alloc);
     flagsets_count_in(c->flags, c->usage);
     return true;
@@ -66,6 +69,12 @@ static bool is_registry_key(struct span key)
            span_starts(key, keys_prefix(KEYS_HEALTH));
 }
 
+static bool is_share_of_segment(struct span key)
+{
+    struct share s;
+    return share_key_parse(key, &s) && s.kind == SHARE_SEGMENT;
+}
+
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
@@ -81,6 +90,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < d->n_own; i++)
         if (rollout_override_key_to_flag_key(kv_key(d->own[i].now), &buffer).len)
             flagsets_flag_changed(n->state.config->flags, buffer.key);
+        else if (is_share_of_segment(kv_key(d->own[i].now)))
+            flagsets_forget(n->state.config->flags);
     for (size_t i = 0; i < d->n_own; i++)
         n->state.config->changes += !is_registry_key(kv_key(d->own[i].now));
     links_apply_changes(n->state.config->links, d->own, d->n_own);

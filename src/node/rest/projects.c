@@ -1,5 +1,6 @@
 /* Executes the REST calls about projects, and passes on those about their members and keys. */
 #include "base/format.h"
+#include "core/config/sharing.h"
 #include "node/call/rest/project_key.h"
 #include "node/rest/projects_int.h"
 
@@ -150,7 +151,9 @@ static enum err delete_project(struct project_call *c)
     enum err e = check_preconditions(c);
     if (e != ERR_OK)
         return e;
-    e = project_plan_delete(c->machine->kv, c->machine->auth, c->asked->name, c->arena, plan);
+    struct config_callbacks world = { .machine = c->machine };
+    config_fill_validation_context(c->request.call->node, &world);
+    e = sharing_plan_deletion(&world, c->machine->kv, c->asked->name, c->arena, plan);
     if (e != ERR_OK)
         return project_call_fail(c, e, plan->detail);
     call_commit(&c->request, &(struct request){ .type = REQUEST_TXN, .txn = plan->txn });

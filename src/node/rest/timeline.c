@@ -29,7 +29,8 @@ static bool may_read_key(void *context, struct span key)
     const struct timeline_scan *x = context;
     /* The scan asks only about the keys of the query's project. */
     if ((x->is_member && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
-                          span_starts(key, keys_prefix(KEYS_ENV_OWN)))) ||
+                          span_starts(key, keys_prefix(KEYS_ENV_OWN)) ||
+                          span_starts(key, keys_prefix(KEYS_SHARE)))) ||
         (x->audits && span_starts(key, keys_prefix(KEYS_SECRET)) &&
          !call_policy_hides(x->request.call->node, x->request.user, key)))
         return true;

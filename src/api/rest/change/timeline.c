@@ -89,7 +89,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     if (span_is(name, "kind")) {
         *a->detail =
             "kind must be one or more of these, with commas between: config, flag, "
-            "flagset, rollout, environment, schema, guard, project, secret, namespace, "
+            "flagset, rollout, environment, schema, guard, project, share, secret, namespace, "
             "transit key, service account, maintenance, authentication, user, role, alarm, "
             "quota, member, cluster";
         q->kinds = value;

@@ -1,6 +1,7 @@
 /* Plans the changes of projects, and what they mean for environments and members. */
 #include "api/rest/directory/directory_int.h"
 #include "base/check.h"
+#include "core/config/sharing.h"
 #include "core/mount/mount.h"
 
 static bool is_deleted(const struct directory *d, struct span project)
@@ -110,7 +111,7 @@ static void plan_project(struct directory *d, const struct managed_object *x)
     if ((p.git_review.n || p.any_emergency) && !machine_supports(m, FEATURE_0_5))
         directory_fail(d, ERR_LEVEL, x, "%s", err_native_text(ERR_LEVEL));
     enum err e = x->node ? project_plan_put(d->kv, m->auth, &p, &d->scratch, &plan)
-                         : project_plan_delete(d->kv, m->auth, x->name, &d->scratch, &plan);
+                         : sharing_plan_deletion(d->world, d->kv, x->name, &d->scratch, &plan);
     const char *loss = x->node ? project_describe_loss(d->kv, &p, &d->scratch) : NULL;
     if (loss)
         directory_warn(d, "project %.*s: %s", SPAN_ARG(x->name), loss);

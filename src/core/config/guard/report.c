@@ -147,6 +147,8 @@ static void write_guard(struct jsonw *w, const struct reached_guard *g)
     jsonw_object(w);
     if (g->visible)
         jsonw_put_text(w, "name", g->name);
+    else if (span_starts(g->name, SPAN(PROJECT_GUARD_PREFIX)))
+        jsonw_put_bool(w, "other_project", true);
     jsonw_put_number(w, "approvals", g->guard.approvals);
     jsonw_put_bool(w, "rollout", g->guard.rollout != NULL);
     jsonw_object_end(w);

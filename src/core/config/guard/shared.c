@@ -42,8 +42,7 @@ static bool owner_decides(struct impact *m, struct impact_value *v, struct span 
     impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
     if (m->over || !share_load(m->kv, &s, scratch))
         return false;
-    /* The reader cannot resolve an ended config, but the server still evaluates its flags. */
-    if (s.ended && s.kind == SHARE_CONFIG)
+    if (s.ended) /* What refers to it fails, whatever its value is. */
         return true;
     /* An owner that only passes a value on does not review it, so the reader looks further. */
     if (yields(m, v, depth, scratch))
