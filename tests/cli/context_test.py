@@ -376,7 +376,8 @@ class TwoServers(Home):
 @pytest.mark.check
 class Members(Home):
     def test_a_login_holds_for_all_members_and_without_a_leader(self):
-        cluster = self.enterContext(Cluster(3))
+        # With this option a login is not stored, so a member that restarts forgets it.
+        cluster = self.enterContext(Cluster(3, args=["--auth-token-ttl", "3600"]))
         one, two, three = cluster.members.values()
         self.enable_auth("--endpoint", one.endpoint)
         self.cli("login", "--user", "ann:pw", "--endpoint", one.endpoint)

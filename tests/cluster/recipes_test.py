@@ -16,6 +16,7 @@ import time
 import unittest
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import jwt
 import pytest
@@ -307,7 +308,7 @@ class Recipes(unittest.TestCase):
     def two_teams(self) -> None:
         """The other steps have a project or configs called shop, so here it is called mall."""
         page, names = "start/two-teams", {r"\bshop\b": "mall"}
-        key = ed25519.Ed25519PrivateKey.generate()
+        key: Any = ed25519.Ed25519PrivateKey.generate()
         write(self.one, "keys.json", json.dumps(dict(keys=[jwk_of("one", key)])))
         write(self.one, "job.token", jwt.encode(
             dict(iss="https://token.actions.githubusercontent.com", aud="confman/mall",

@@ -345,6 +345,10 @@ class OwnEnvironmentTest(ProjectTest):
     def test_limit(self):
         for i in range(100):
             self.add("ci", "pr-%d" % i, ttl_s=3600)
+            self.key("ci", "pr-%d" % i)
+        keys = self.team.path + "/keys"
+        self.rest["ci"].expect(409, "POST", keys, dict(environment="pr-1", name="second"))
+        self.rest["owner"].expect(201, "POST", keys, dict(environment="prod", name="second"))
         self.assertIn("at most 100", self.refused(409, "project_conflict", self.rest["ci"], "POST",
                                                   self.path,
                                                   dict(name="more", parent="staging", ttl_s=60)))

@@ -12,6 +12,27 @@ static bool has_expired(const struct account *a, int64_t now_ms)
     return a->n > 0;
 }
 
+static bool is_of_preview(const struct project_call *c, const struct project_role *key)
+{
+    struct own_environment e;
+    return own_environment_load(c->machine->kv, key->environment, c->arena, &e) &&
+           own_environment_is_preview(&e);
+}
+
+/* The keys of previews have a limit of their own, so that they never keep prod from a new key. */
+static bool shares_limit(const struct project_call *c, const struct project_key *k)
+{
+    return is_of_preview(c, &k->role) == is_of_preview(c, &c->asked->role);
+}
+
+static bool is_full(const struct project_call *c, const struct project_key *keys, size_t n)
+{
+    size_t used = 0;
+    for (size_t i = 0; n >= PROJECT_KEYS_MAX && i < n; i++)
+        used += shares_limit(c, &keys[i]);
+    return used >= PROJECT_KEYS_MAX;
+}
+
 /* Finds an expired key that is in the way of the new one: one that it would replace, or any if the
  * project is full and the name is free. */
 static const struct project_key *find_expired_key(struct project_call *c, bool is_taken,
@@ -23,11 +44,12 @@ static const struct project_key *find_expired_key(struct project_call *c, bool i
     size_t n;
     const struct project_key *keys =
         project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
+    bool needs_room = !is_taken && is_full(c, keys, n);
     for (const struct project_key *k = keys; k < keys + n && replica_clock_is_trusted(node); k++) {
         struct account one;
         bool replaces = span_equal(k->name, asked->key) && k->role.kind == asked->role.kind &&
                         span_equal(k->role.environment, asked->role.environment);
-        if ((replaces || (!found && !is_taken && n >= PROJECT_KEYS_MAX)) &&
+        if ((replaces || (!found && needs_room && shares_limit(c, k))) &&
             account_read(kv_value(k->account), c->arena, &one) == ERR_OK &&
             has_expired(&one, loop_wall_ms(node->loop)) && !(replaces && one.disabled)) {
             found = k;
@@ -85,10 +107,12 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, str
                          "the key %.*s exists already; rotate it, or give the new one "
                          "another name",
                          SPAN_ARG(asked->key)));
-    project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
-    if (n >= PROJECT_KEYS_MAX)
+    const struct project_key *keys =
+        project_list_keys(c->machine->kv, c->machine->auth, asked->name, c->arena, &n);
+    if (is_full(c, keys, n))
         return project_call_fail(c, ERR_PROJECT_CONFLICT,
-                                 "a project has at most 100 keys; remove one first");
+                                 "a project has at most 100 keys, and 100 more for its "
+                                 "short-lived and personal environments; remove one first");
     if (asked->role.kind == PROJECT_PUBLIC) {
         a->public_environment = asked->role.environment;
         a->origins = asked->origins;

@@ -433,7 +433,8 @@ const struct cli_command lock_command = {
         "wait for the lock, and hold it while COMMAND runs. Exits with COMMAND's status. Without "
         "COMMAND, print the lock's key and hold it until interrupted. --timeout limits the "
         "wait. COMMAND gets the fencing token in CONFMAN_LOCK_TOKEN, and the value for --fence in "
-        "CONFMAN_LOCK_FENCE. If the lock is lost, COMMAND gets SIGTERM, and SIGKILL after at most 5 seconds",
+        "CONFMAN_LOCK_FENCE. If the lock is lost, COMMAND gets SIGTERM, and SIGKILL after at "
+        "most 5 seconds",
     .example = "confman lock nightly --once-per 1d -- ./backup.sh",
     .verbs = lock_verbs,
 };
