@@ -315,6 +315,8 @@ static void complete_name(struct lock_call *c)
 static enum err describe(struct call_request *request)
 {
     struct lock_call *c = request->context;
+    if (!machine_supports(&request->call->node->machine, FEATURE_0_5))
+        return ERR_LEVEL;
     if (c->queue.len)
         return ERR_OK;
     complete_name(c);
@@ -359,9 +361,7 @@ static void run(struct call_request *request)
     };
     struct lock_call *c = request->context;
     stop_watching(request);
-    enum err e = machine_supports(&c->node->machine, FEATURE_0_5) ? ERR_OK : ERR_LEVEL;
-    if (e == ERR_OK && c->asked->verb != LOCK_LIST)
-        e = check_name(c);
+    enum err e = c->asked->verb == LOCK_LIST ? ERR_OK : check_name(c);
     if (e == ERR_OK)
         e = verbs[c->asked->verb](c);
     if (e != ERR_OK)
