@@ -306,8 +306,9 @@ class Recipes(unittest.TestCase):
         self.assertIn("saved", self.follow("operate/backup", "project rollback", {"shop": "store"}))
 
     def two_teams(self) -> None:
-        """The other steps have a project or configs called shop, so here it is called mall."""
-        page, names = "start/two-teams", {r"\bshop\b": "mall"}
+        """The other steps use the same names, so shop is called mall, and ann is called ann2."""
+        page = "start/two-teams"
+        names = {r"\bshop\b": "mall", r"\b(ann|bob|cyd|dan|eve|fay)\b": r"\g<1>2"}
         key: Any = ed25519.Ed25519PrivateKey.generate()
         write(self.one, "keys.json", json.dumps(dict(keys=[jwk_of("one", key)])))
         write(self.one, "job.token", jwt.encode(
@@ -315,10 +316,10 @@ class Recipes(unittest.TestCase):
                  sub="repo:acme/mall:pull_request", exp=int(time.time()) + 600),
             key, "EdDSA", headers=dict(kid="one")))
         bash(self.one, "for user in ann bob cyd dan eve fay; do\n"
-             "echo pw | confman user add $user --new-password-file -; done")
+             "echo pw | confman user add ${user}2 --new-password-file -; done")
 
         def person(name: str) -> dict[str, str]:
-            return dict(CONFMAN_USER=name + ":pw",
+            return dict(CONFMAN_USER=name + "2:pw",
                         CONFMAN_PROJECT="billing" if name == "dan" else "mall")
 
         def types(name: str, word: str) -> str:
