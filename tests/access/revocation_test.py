@@ -1,6 +1,7 @@
 """Logouts, revoked tokens and disabled or busy accounts, at one member and at the others."""
 import http.client
 import json
+import pathlib
 import re
 import select
 import subprocess
@@ -179,6 +180,11 @@ def test_a_login_at_another_member() -> None:
         ttl = ("--auth-token-ttl", str(TTL_S))
         token = a.init()
         a.start(*ttl).root("login")
+        # With the password file that init may have stored, an expired login would renew itself.
+        contexts = next(pathlib.Path(a.home).rglob("contexts"))
+        stored = json.loads(contexts.read_text())
+        stored["contexts"]["a"].pop("password_file", None)
+        contexts.write_text(json.dumps(stored))
         b.join(token)
         b.start(*ttl)
         wait_until(lambda: "ready to serve" in b.log(), 30, "b has published its address")
