@@ -233,6 +233,8 @@ module.exports = {
     await page.hit("Release");
     await card(page, "Locks").getByText("Nobody holds a lock.").waitFor();
     await close(page);
+    for (const path of ["projects/cron", `users/${user}`]) await write(root, "DELETE", path);
+    await close(root);
   },
 
   async project_owner_shares_and_unshares() {

@@ -419,7 +419,7 @@ static const struct cli_option
                        .excludes = "ttl once-per" };
 
 static const struct cli_verb lock_verbs[] = {
-    { "[NAME] [-- COMMAND...]", VERB_WRITES, run_lock, .names = { NAMES_FULL },
+    { "[NAME] [-- COMMAND...]", VERB_WRITES, run_lock, .names = { .kind = NAMES_FULL },
       .options = { &opt_lock_environment, &opt_ttl, &opt_once_per, &opt_lock_list,
                    &opt_lock_release, &opt_forget_run } },
     { 0 },
@@ -442,7 +442,7 @@ const struct cli_command lock_command = {
 /* ---- confman elect ---- */
 
 static const struct cli_verb elect_verbs[] = {
-    { "NAME [VALUE]", VERB_WRITES, run_elect, .names = { NAMES_FULL },
+    { "NAME [VALUE]", VERB_WRITES, run_elect, .names = { .kind = NAMES_FULL },
       .options = { &opt_lock_environment, &opt_ttl } },
     { 0 },
 };

@@ -317,7 +317,7 @@ static const struct cli_verb service_verbs[] = {
       .options = { &opt_instances_of, &opt_ns, &opt_id, &opt_zone, &opt_tags, &opt_metadata,
                    &opt_ttl },
       .would = "register an instance of $1 at $2" },
-    { "list [NAME]", VERB_READS, run_list, .names = { NAMES_SERVICE }, .method = "GET",
+    { "list [NAME]", VERB_READS, run_list, .names = { .kind = NAMES_SERVICE }, .method = "GET",
       .path = "/v1/services?counts=true&ns&region", .prepare = prepare_list,
       .text = "list services, or the available instances of one service",
       .options = { &opt_instances_of, &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
