@@ -240,15 +240,15 @@ NEEDS = {
         kv/ legacy-environments maintenance/ mesh/issuer mesh/revoked/ namespace/ outside/
         override/ probes propose/ publish/ put/ query/ schema/ secret/ services/ session-node/""",
     ("key", "root"): """
-        migrated policy/ project/ region-failover revoked/""",
+        env-own/ migrated policy/ project/ region-failover revoked/ share/""",
     ("all", "all"): """
-        batch/ catalog/ conflict/ draft-due/ draft/ kv-lock/ mesh/seen/ revocation/ seal
-        service/ session/ transit/""",
+        batch/ catalog/ conflict/ draft-due/ draft/ emergency/ kv-lock/ lock/ mesh/seen/
+        revocation/ seal service/ session/ transit/""",
     ("all", "root"): """
         account/ approle/ cluster/ca cluster/join/ cluster/member/ cluster/region/
         cluster/token/ confirmed/ cubbyhole/ database-seen/ database/ directory/ disabled/
-        keyring-new/ keyring/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/ pending/ resolved/
-        rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/""",
+        issuer/ keyring-new/ keyring/ login/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/
+        pending/ resolved/ rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/""",
 }
 ALLOWED = {"key": {"narrow", "broad", "root"}, "all": {"broad", "root"}, "root": {"root"}}
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}

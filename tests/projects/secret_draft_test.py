@@ -154,7 +154,6 @@ class SecretDrafts(ProjectTest):
 
     def test_an_own_environment_below_a_reviewed_one(self):
         self.cli("owner", "environment", "add", "canary", "--parent", "prod")
-        self.addCleanup(self.root.delete, "projects/shop/environments?name=canary&force=true")
         read = self.developer.post("txn?as=draft", [self.item(path="canary/a")])
         self.assertEqual((read["approvals"]["needed"], read["environment"]), (1, "shop.canary"))
         draft = "drafts/%d" % read["id"]
@@ -162,6 +161,8 @@ class SecretDrafts(ProjectTest):
         self.publish(draft)
         self.assertEqual(self.cli("approver", "secret", "get", "a", "-e", "canary").stdout,
                          "key=%s\n" % VALUE)
+        self.shop.publish(dict(op="delete", key="shop/a", environment="shop.canary"))
+        self.shop.rest["owner"].delete("projects/shop/environments?name=canary&force=true")
 
     def test_a_later_environment_of_the_same_name_does_not_get_it(self):
         self.cli("owner", "environment", "add", "brief", "--parent", "prod")

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.cluster
 REGIONAL = Selection(
     rest="KEY SINK REGIONS?(_ACTION)? CONFLICT CLUSTER_(CHANGE|JOIN) JOIN_TOKENS? QUOTA.* "
          "LOG(IN|OUT).* REGISTER HEARTBEAT DEREGISTER MAINTENANCE SEAL_ACTION "
-         "MESH_(ADMIT|CERTIFICATE) SNAPSHOT_UPLOAD",
+         "MESH_(ADMIT|CERTIFICATE) SNAPSHOT_UPLOAD LOCK(_.*)?",
     etcd="/kv/compaction .*/lease/.* /cluster/.* /maintenance/.* /lock/.* /election/.* "
          "/auth/(enable|disable|authenticate)",
     vault="INIT (UN)?SEAL AUDIT REKEY .*WRAP CUBBYHOLE .*_LOGIN OIDC_(URL|CALLBACK) .*_TIDY "

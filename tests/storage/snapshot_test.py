@@ -211,7 +211,9 @@ class SnapshotTest(unittest.TestCase):
         self.assertIn(peer, run("member", "list", "--endpoint", again.endpoint).stdout)
         with open(file, "r+b") as f:
             f.seek(-1, 2)
-            f.write(b"x")
+            last = f.read(1)[0]
+            f.seek(-1, 2)
+            f.write(bytes([last ^ 1]))
         other = self.node().data
         done = self.restore(other, file=file)
         self.assertEqual((done.returncode, "checksum" in done.stderr), (1, True))

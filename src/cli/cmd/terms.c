@@ -15,7 +15,7 @@ const struct cli_term cli_terms[] = {
     { "environment",
       "An environment is a named set of configs and flags, such as dev or prod. It inherits what "
       "it does not set from its parent environment.",
-      "confman config list -e prod", "configs/values.md" },
+      "confman config list -e prod", "configs/environments.md" },
     { "flag",
       "A flag (feature flag) has rules that choose a variant, such as on or off, for each user of "
       "your application. It releases a feature without a deployment.",
