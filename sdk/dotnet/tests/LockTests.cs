@@ -19,6 +19,7 @@ internal static class LockTests
         second.Lost.Register(() => second.DisposeAsync().AsTask().Wait());
         fake.LoseLock("job");
         Equal((second.IsHeld, second.Lost.IsCancellationRequested), (false, true));
+        await Until(() => fake.Errors.Count > 0); // The signal comes before the report.
         Has(fake.Errors.Single().Message, "lock job is lost");
     }
 

@@ -112,9 +112,11 @@ public sealed class ConfmanLock : IAsyncDisposable
         {
             failure = e;
         }
+        // A callback of the signal may dispose of the lock, which must not hide the loss.
+        var isLost = _acquired.Task.IsCompleted && !_isDisposed;
         await _ended.CancelAsync();
         _ = SignalAsync();
-        if (_acquired.Task.IsCompleted && !_isDisposed)
+        if (isLost)
         {
             _client.Report(new ConfmanException($"lock {_name} is lost: " + (failure
                 is ConfmanException ? failure.Message : "no server has renewed it in time")));
