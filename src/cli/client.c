@@ -643,7 +643,7 @@ static int take_token(struct client *c)
               got && pb_authenticate_response_decode(message, &arena, &r) == ERR_OK;
     if (ok)
         buf_span(&c->token, r.token);
-    c->uses_password = ok;
+    c->uses_password = c->was_accepted = ok;
     arena_close(&arena);
     return ok ? EXIT_DONE
               : cli_error(

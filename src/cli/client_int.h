@@ -32,7 +32,7 @@ struct client {
     bool came;
     bool logging_in;
     bool resumes;        /* the caller can resume this stream at another member */
-    bool was_accepted;   /* a gRPC response has arrived, so the credential was valid */
+    bool was_accepted;   /* a login or a call has succeeded, so the credential was valid */
     bool sent_write;     /* The last REST request was sent, and is neither a GET nor a dry run. */
     int http;            /* status; 0: none yet */
     char request_id[64]; /* the request ID in the HTTP response; empty if it has none */

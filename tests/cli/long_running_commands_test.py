@@ -5,6 +5,7 @@ import pathlib
 import signal
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -13,6 +14,7 @@ from lib.events import Events
 from lib.http_client import b64
 from lib.mesh_kit import FAKE_ENVOY, seal_options
 from lib.node import Node, confman_bin, free_port, wait_until
+from lib.relay import tapped_relay
 from lib.sink_targets import Receiver
 from lib.web import curl
 
@@ -209,6 +211,22 @@ class LongRunningTest(DiscoveryTest):
             self.assertIsNone(process.poll())
             process.terminate()
             process.wait()
+
+    def test_a_lock_survives_a_token_that_ends_before_its_first_use(self):
+        ended = threading.Lock()
+
+        def before_forwarding(data):
+            if b"LeaseKeepAlive" in data and ended.acquire(blocking=False):
+                self.end_tokens()
+
+        with tapped_relay(self.node.port, before_forwarding) as endpoint:
+            with self.start("lock", "a", endpoint=endpoint) as process:
+                self.assertTrue(process.stdout.readline())
+                wait_until(lambda: process.poll() is not None or self.metric(RENEWALS) >= 2,
+                           SECONDS, "the command and its keeper renew the lease")
+                self.assertTrue(ended.locked())
+                process.terminate()
+                self.assertEqual(process.wait(), 0, process.stderr.read())
 
     @pytest.mark.check
     def test_mirror_logs_in_again(self):

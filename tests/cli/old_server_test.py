@@ -1,17 +1,13 @@
 """The command line and libconfman with servers of earlier releases."""
-import contextlib
 import pathlib
 import re
-import selectors
-import socket
-import socketserver
 import subprocess
-import threading
 from collections.abc import Iterator
 
 import pytest
 
 from lib.node import Node, confman_bin, target, wait_until
+from lib.relay import tapped_relay
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="etcd is not confman")
 TOO_OLD = "the server is older than release 0.4; upgrade it"
@@ -33,22 +29,8 @@ def node(tmp_path: pathlib.Path) -> Iterator[Node]:
 
 @pytest.fixture
 def old_endpoint(node: Node) -> Iterator[str]:
-    class Relay(socketserver.BaseRequestHandler):
-        def handle(self) -> None:
-            with (socket.create_connection(("127.0.0.1", node.port)) as server,
-                  selectors.DefaultSelector() as both, contextlib.suppress(OSError)):
-                both.register(server, selectors.EVENT_READ, (server, self.request))
-                both.register(self.request, selectors.EVENT_READ, (self.request, server))
-                while True:
-                    for source, other in (key.data for key, _ in both.select()):
-                        if not (data := source.recv(1 << 20)):
-                            return
-                        other.sendall(as_of_0_3(data))
-
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
-        threading.Thread(target=relay.serve_forever, args=(0.01,)).start()
-        yield "127.0.0.1:%d" % relay.server_address[1]
-        relay.shutdown()
+    with tapped_relay(node.port, as_of_0_3) as endpoint:
+        yield endpoint
 
 
 def test_a_request_that_is_not_understood_names_the_old_server(node: Node,

@@ -276,12 +276,14 @@ class Loading(unittest.TestCase):
 class Downloads(unittest.TestCase):
     """Under ThreadSanitizer, this finds data that the writer and disk threads share."""
 
+    STATUSES = (200, 503, 504)      # A request times out if the member is paused for long enough.
+
     def begin_downloads(self, member, done):
         """Opening a snapshot is what reads the list of checkpoints, so it is done often."""
         while not done.is_set():
             with contextlib.closing(Pipeline(member.port, "")) as connection:
                 connection.send("GET", "/v1/snapshot")
-                self.assertIn(connection.head()[0], (200, 503))
+                self.assertIn(connection.head()[0], self.STATUSES)
                 connection.file.read(1)
 
     def verify_downloads(self, member, done):
@@ -290,7 +292,7 @@ class Downloads(unittest.TestCase):
         while True:
             last = done.is_set()
             status, body = fetch(member.url + "/v1/snapshot")
-            self.assertIn(status, (200, 503))
+            self.assertIn(status, self.STATUSES)
             if status != 200:
                 continue
             with open(path, "wb") as f:
