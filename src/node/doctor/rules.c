@@ -16,7 +16,6 @@ enum {
     SYNC_MS_MAX = 250,
     ELECTIONS_MAX = 3,
     SINK_LAG_MS_MAX = 30000,
-    REGION_LAG_MS_MAX = 10000,
 };
 #define DISK_FREE_BYTES_MIN (UINT64_C(2) << 30)
 
@@ -25,74 +24,6 @@ enum {
 #define MEMBER_CHECKS                                                                              \
     (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
      1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION)
-
-#define FOR_MEMBERS(m, c)                                                                          \
-    for (const struct doctor_member *m = (c)->members; m < (c)->members + (c)->n_members; m++)
-
-/* ---- building the report ---- */
-
-__attribute__((format(printf, 5, 6))) static struct doctor_finding *
-add(struct doctor_report *r, enum doctor_check check, enum doctor_severity severity,
-    const struct doctor_member *m, const char *title, ...)
-{
-    struct doctor_finding *f = ARENA_NEW(r->arena, struct doctor_finding), **at = &r->findings;
-    va_list args;
-    va_start(args, title);
-    *f = (struct doctor_finding){ .check = check, .severity = severity, .member = m };
-    f->title = (const char *)arena_vformat(r->arena, title, args).data;
-    va_end(args);
-    while (*at && (*at)->severity <= severity)
-        at = &(*at)->next;
-    f->next = *at;
-    return *at = f;
-}
-
-static void add_gap(struct doctor_report *r, unsigned checks, const struct doctor_member *m,
-                    const char *reason)
-{
-    struct doctor_gap **at = &r->gaps;
-    while (*at)
-        at = &(*at)->next;
-    *at = ARENA_NEW(r->arena, struct doctor_gap);
-    **at = (struct doctor_gap){ .checks = checks, .member = m, .reason = reason };
-}
-
-static void block_writes(struct doctor_report *r, const struct doctor_finding *f)
-{
-    if (!r->unwritable || r->local_keys_writable)
-        r->unwritable = f->title;
-    r->local_keys_writable = false;
-}
-
-static const char *format_duration(struct doctor_report *r, int64_t ms)
-{
-    static const struct {
-        const char *name;
-        int64_t ms;
-    } units[] = { { "days", 86400000 }, { "hours", 3600000 }, { "minutes", 60000 } };
-    for (size_t i = 0; i < sizeof(units) / sizeof(*units); i++)
-        if (ms >= 2 * units[i].ms)
-            return arena_format(r->arena, "%.0f %s", (double)ms / (double)units[i].ms,
-                                units[i].name);
-    return arena_format(r->arena, "%.1f seconds", (double)ms / 1000);
-}
-
-static const char *format_size(struct doctor_report *r, uint64_t bytes)
-{
-    bool large = bytes >= 1 << 30;
-    return arena_format(r->arena, "%.1f %s", (double)bytes / (large ? 1 << 30 : 1 << 20),
-                        large ? "GiB" : "MiB");
-}
-
-static const struct doctor_member *find_member(const struct doctor_cluster *c, uint64_t id)
-{
-    FOR_MEMBERS(m, c)
-    {
-        if (m->id == id)
-            return m;
-    }
-    return NULL;
-}
 
 /* ---- quorum, members and versions ---- */
 
@@ -122,7 +53,7 @@ static struct votes count_votes(const struct doctor_cluster *c)
  * that they follow the leader. */
 static bool has_quorum(const struct doctor_cluster *c)
 {
-    const struct doctor_member *leader = find_member(c, c->leader);
+    const struct doctor_member *leader = doctor_find_member(c, c->leader);
     struct votes v = count_votes(c);
     return leader && (c->quorum_confirmed || (leader->reported && v.following >= v.needed &&
                                               leader->facts.leader == leader->id));
@@ -134,18 +65,18 @@ static void check_quorum(struct doctor_report *r)
     struct votes v = count_votes(c);
     struct doctor_finding *f;
     if (has_quorum(c) && v.stalled && v.reachable < v.needed + v.stalled) {
-        f = add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
-                "No quorum: %zu of %zu voting members can store writes, and writes need %zu",
-                v.reachable - v.stalled, v.all, v.needed);
+        f = doctor_add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
+                       "No quorum: %zu of %zu voting members can store writes, and writes need %zu",
+                       v.reachable - v.stalled, v.all, v.needed);
         f->action = "Repair the members that are stalled, or start those that are down.";
-        block_writes(r, f);
+        doctor_block_writes(r, f);
     }
     if (has_quorum(c))
         return;
-    f = add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
-            "No %s: %s reaches %zu of %zu voting members, and writes need %zu",
-            v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable, v.all,
-            v.needed);
+    f = doctor_add(r, DOCTOR_QUORUM, DOCTOR_ERROR, NULL,
+                   "No %s: %s reaches %zu of %zu voting members, and writes need %zu",
+                   v.reachable < v.needed ? "quorum" : "working leader", c->self->name, v.reachable,
+                   v.all, v.needed);
     f->action = v.reachable < v.needed
                     ? "First check /health/ready on each other member: if one has a "
                       "quorum, this member is only cut off, so repair its network. Otherwise start "
@@ -157,7 +88,7 @@ static void check_quorum(struct doctor_report *r)
     if (c->leader && c->change_pending)
         f->action = "A membership change is stuck. Start the members that are down, or run: "
                     "confman member cancel --user root";
-    block_writes(r, f);
+    doctor_block_writes(r, f);
 }
 
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m)
@@ -181,8 +112,9 @@ static void report_down(struct doctor_report *r, const struct doctor_member *m)
     const struct doctor_cluster *c = r->cluster;
     struct votes v = count_votes(c);
     bool unstarted = m->state == DOCTOR_UNSTARTED;
-    struct doctor_finding *f = add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s %s", m->name,
-                                   unstarted ? "has never joined the cluster" : "does not answer");
+    struct doctor_finding *f =
+        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s %s", m->name,
+                   unstarted ? "has never joined the cluster" : "does not answer");
     f->action = arena_format(
         r->arena, "%sCheck that it runs and that %s can reach %s.",
         m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
@@ -206,29 +138,31 @@ static void check_member(struct doctor_report *r, const struct doctor_member *m)
     bool down = m->state == DOCTOR_DOWN || m->state == DOCTOR_UNSTARTED;
     if (down) {
         report_down(r, m);
-        add_gap(r,
-                MEMBER_CHECKS | 1u << DOCTOR_LAG | 1u << DOCTOR_VERSIONS | 1u << DOCTOR_INTEGRITY,
-                m, "it does not answer");
+        doctor_add_gap(
+            r, MEMBER_CHECKS | 1u << DOCTOR_LAG | 1u << DOCTOR_VERSIONS | 1u << DOCTOR_INTEGRITY, m,
+            "it does not answer");
         return;
     }
     if (m->reported && m->facts.loading)
-        add_gap(r, 1u << DOCTOR_SEAL, m, "it is loading its state");
+        doctor_add_gap(r, 1u << DOCTOR_SEAL, m, "it is loading its state");
     if (m->reported && !m->facts.leader && has_quorum(c))
-        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader", m->name)
+        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s has lost contact with the leader",
+                   m->name)
             ->action = "It serves old values. Check the network between it and the leader.";
     if (m->fallback)
-        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m, "%s was not reached at its peer address %s",
-            m->name, m->peer)
+        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m,
+                   "%s was not reached at its peer address %s", m->name, m->peer)
             ->action = "Restart it at that address, or correct the address with confman member "
                        "update. Until then, do not restart other members.";
     if (m->stalled)
-        add(r, DOCTOR_LAG, DOCTOR_ERROR, m,
-            "%s has stopped following the leader, and is %lld entries behind", m->name,
-            (long long)(lag > 0 ? lag : 0))
+        doctor_add(r, DOCTOR_LAG, DOCTOR_ERROR, m,
+                   "%s has stopped following the leader, and is %lld entries behind", m->name,
+                   (long long)(lag > 0 ? lag : 0))
             ->action = "It serves no configs or flags until it catches up. Check its disk and "
                        "network.";
     else if (lag > LAG_ENTRIES_MAX)
-        add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name, (long long)lag)
+        doctor_add(r, DOCTOR_LAG, DOCTOR_WARNING, m, "%s is %lld entries behind", m->name,
+                   (long long)lag)
             ->action = "Its data is old until it catches up. Check its disk and network.";
 }
 
@@ -242,19 +176,20 @@ static void check_versions(struct doctor_report *r)
         bool other_release = m->reported && !span_equal(m->facts.release, self->facts.release);
         all_same = all_same && m->version == self->version;
         if (m->version && m->version != self->version)
-            add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
-                "Mixed versions: %s supports cluster version %u, and %s version %u", m->name,
-                m->version, self->name, self->version)
+            doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                       "Mixed versions: %s supports cluster version %u, and %s version %u", m->name,
+                       m->version, self->name, self->version)
                 ->action = "Finish the upgrade. New features stay off until all members have them.";
         else if (other_release)
-            add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
-                "Mixed versions: %s runs confman %.*s, and %s runs %.*s", m->name,
-                SPAN_ARG(m->facts.release), self->name, SPAN_ARG(self->facts.release))
+            doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                       "Mixed versions: %s runs confman %.*s, and %s runs %.*s", m->name,
+                       SPAN_ARG(m->facts.release), self->name, SPAN_ARG(self->facts.release))
                 ->action = "Finish the upgrade.";
     }
     if (all_same && c->version < self->version)
-        add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
-            "The cluster version is %u, although all members support %u", c->version, self->version)
+        doctor_add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
+                   "The cluster version is %u, although all members support %u", c->version,
+                   self->version)
             ->action = "Restart the members without --hold-level once you need no way back.";
 }
 
@@ -264,20 +199,20 @@ static void check_alarms(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     for (const struct alarm *a = c->alarms->items; a < c->alarms->items + c->alarms->n; a++) {
-        const struct doctor_member *m = find_member(c, a->member);
+        const struct doctor_member *m = doctor_find_member(c, a->member);
         const char *name =
             m ? m->name : arena_format(r->arena, "member %llx", (unsigned long long)a->member);
         bool corrupt = a->type == ALARM_CORRUPT;
-        struct doctor_finding *f =
-            add(r, corrupt ? DOCTOR_INTEGRITY : DOCTOR_SPACE, DOCTOR_ERROR, m,
-                corrupt ? "The CORRUPT alarm is raised: the data of %s differs from the leader's"
-                        : "The NOSPACE alarm is raised: the store of %s has reached its quota",
-                name);
+        struct doctor_finding *f = doctor_add(
+            r, corrupt ? DOCTOR_INTEGRITY : DOCTOR_SPACE, DOCTOR_ERROR, m,
+            corrupt ? "The CORRUPT alarm is raised: the data of %s differs from the leader's"
+                    : "The NOSPACE alarm is raised: the store of %s has reached its quota",
+            name);
         f->action = corrupt ? "Remove that member and add it again with an empty data directory. "
                               "Then run: confman alarm disarm"
                             : "Delete keys and compact, or raise --quota-backend-bytes. Then run: "
                               "confman alarm disarm";
-        block_writes(r, f);
+        doctor_block_writes(r, f);
     }
 }
 
@@ -295,11 +230,11 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
     bool disk_low = f->disk_free_bytes < DISK_FREE_BYTES_MIN;
     if (f->nospace) {
         struct votes v = count_votes(c);
-        struct doctor_finding *x =
-            add(r, DOCTOR_SPACE, DOCTOR_ERROR, m,
-                "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
-                format_size(r, f->disk_free_bytes), format_size(r, f->store_bytes),
-                format_size(r, f->store_bytes_max));
+        struct doctor_finding *x = doctor_add(
+            r, DOCTOR_SPACE, DOCTOR_ERROR, m,
+            "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
+            doctor_format_size(r, f->disk_free_bytes), doctor_format_size(r, f->store_bytes),
+            doctor_format_size(r, f->store_bytes_max));
         x->action = disk_low && percent < FULL_PERCENT ? end_nospace : shrink;
         bool everywhere = m->id == c->leader || v.reachable < v.needed + v.full;
         bool here = m == c->self && c->self_refuses_writes;
@@ -307,15 +242,16 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
             x->title =
                 arena_format(r->arena, "%s. This stops only writes sent to %s", x->title, m->name);
         if (here || everywhere)
-            block_writes(r, x);
+            doctor_block_writes(r, x);
         return;
     }
     if (disk_low)
-        add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The disk of %s has only %s free", m->name,
-            format_size(r, f->disk_free_bytes))
+        doctor_add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The disk of %s has only %s free", m->name,
+                   doctor_format_size(r, f->disk_free_bytes))
             ->action = free_disk;
     if (percent >= FULL_PERCENT)
-        add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The store of %s is %.0f%% full", m->name, percent)
+        doctor_add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The store of %s is %.0f%% full", m->name,
+                   percent)
             ->action = shrink;
 }
 
@@ -409,12 +345,13 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
 {
     struct doctor_certificate all[DOCTOR_CERTIFICATE_KINDS];
     if (m->tls_fault.reload)
-        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, m, "%s cannot load its changed TLS files",
-            m->name)
+        doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, m, "%s cannot load its changed TLS files",
+                   m->name)
             ->action = "It still uses the previous ones, and would not start again. Its log names "
                        "the file; repair that before you restart the member.";
     else if (m->tls_fault.renewal && !is_renewal_blocked(r->cluster, m))
-        add(r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, m, "%s cannot renew its certificate", m->name)
+        doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, m, "%s cannot renew its certificate",
+                   m->name)
             ->action = "Its log says why.";
     doctor_list_certificates(&m->facts, all);
     merge_certificates(r, all);
@@ -425,9 +362,10 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         bool expired = x->end_s <= now_s;
         if (!expired && will_renew(r->cluster, m, x->end_s))
             continue;
-        add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
-            expired ? "The %s expired %s ago" : "The %s expires in %s", name_certificate(r, m, x),
-            format_duration(r, llabs(x->end_s - now_s) * 1000))
+        doctor_add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
+                   expired ? "The %s expired %s ago" : "The %s expires in %s",
+                   name_certificate(r, m, x),
+                   doctor_format_duration(r, llabs(x->end_s - now_s) * 1000))
             ->action = advise_on_certificate(r, m, x);
     }
 }
@@ -456,8 +394,9 @@ static void check_clock(struct doctor_report *r, const struct doctor_member *m,
 {
     int64_t skew_ms = m->clock_offset_ms - median->clock_offset_ms;
     if (llabs(skew_ms) - m->clock_error_ms - median->clock_error_ms > CLOCK_SKEW_MS_MAX)
-        add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, m, "The clock of %s is %s %s that of %s", m->name,
-            format_duration(r, llabs(skew_ms)), skew_ms > 0 ? "ahead of" : "behind", median->name)
+        doctor_add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, m, "The clock of %s is %s %s that of %s",
+                   m->name, doctor_format_duration(r, llabs(skew_ms)),
+                   skew_ms > 0 ? "ahead of" : "behind", median->name)
             ->action = "Synchronize the clocks with NTP. Tokens, certificates and scheduled "
                        "changes depend on them.";
 }
@@ -466,12 +405,14 @@ static void check_clock_trust(struct doctor_report *r)
 {
     const struct doctor_member *self = r->cluster->self;
     if (r->cluster->clock == CLOCK_JUMPED)
-        add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
-            "The clock of %s has jumped, so expiry and scheduled changes are paused", self->name)
+        doctor_add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
+                   "The clock of %s has jumped, so expiry and scheduled changes are paused",
+                   self->name)
             ->action = "If the time is wrong, set the clock within 10 minutes of the jump. If it "
                        "is right, wait that long or restart the member.";
     else if (r->cluster->clock == CLOCK_DISPUTED)
-        add(r, DOCTOR_CLOCKS, DOCTOR_ERROR, NULL,
+        doctor_add(
+            r, DOCTOR_CLOCKS, DOCTOR_ERROR, NULL,
             "No majority of the members agrees on the time, so expiry and scheduled changes are "
             "paused")
             ->action = "Synchronize the clocks with NTP.";
@@ -481,27 +422,30 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
 {
     const struct peer_facts *f = &m->facts;
     if (f->sync_ms > SYNC_MS_MAX)
-        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "The disk of %s is slow: a write takes %llu ms",
-            m->name, (unsigned long long)f->sync_ms)
+        doctor_add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+                   "The disk of %s is slow: a write takes %llu ms", m->name,
+                   (unsigned long long)f->sync_ms)
             ->action = "Give its data directory a faster disk, or one of its own.";
     if (f->elections > ELECTIONS_MAX)
-        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s saw %llu leader changes in the last minutes",
-            m->name, (unsigned long long)f->elections)
+        doctor_add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+                   "%s saw %llu leader changes in the last minutes", m->name,
+                   (unsigned long long)f->elections)
             ->action = "Check the network between the members, and their disks.";
     if (f->overloaded)
-        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
-            "%s was overloaded in the last minutes (requests refused: %llu)", m->name,
-            (unsigned long long)f->overloaded)
+        doctor_add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+                   "%s was overloaded in the last minutes (requests refused: %llu)", m->name,
+                   (unsigned long long)f->overloaded)
             ->action = "Limit the user or prefix that sends too many: confman quota set";
     if (f->audit_dropped)
-        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m,
+        doctor_add(
+            r, DOCTOR_LOAD, DOCTOR_WARNING, m,
             "%s could not write its audit log in the last minutes (records lost or waiting: at "
             "least %llu)",
             m->name, (unsigned long long)f->audit_dropped)
             ->action = "Check the disk or the reader that --audit-log is written to.";
     if (f->files_max && (double)f->files * 100 > (double)f->files_max * FULL_PERCENT)
-        add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s uses %llu of its %llu file descriptors", m->name,
-            (unsigned long long)f->files, (unsigned long long)f->files_max)
+        doctor_add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s uses %llu of its %llu file descriptors",
+                   m->name, (unsigned long long)f->files, (unsigned long long)f->files_max)
             ->action = "Raise the limit (ulimit -n, or LimitNOFILE with systemd).";
 }
 
@@ -518,12 +462,13 @@ static void report_sealed(struct doctor_report *r, const struct doctor_member *m
     const char *client = sealed == 1 && m->client[0] ? m->client : "HOST:PORT";
     struct doctor_finding *f;
     if (m->bad_seal_file) {
-        f = add(r, DOCTOR_SEAL, DOCTOR_ERROR, m,
-                "%s is sealed, because it has an unreadable or wrong seal key file", m->name);
+        f = doctor_add(r, DOCTOR_SEAL, DOCTOR_ERROR, m,
+                       "%s is sealed, because it has an unreadable or wrong seal key file",
+                       m->name);
         f->action = "Copy the key file from another member or from your own copy to the path in "
                     "--seal-key-file, with mode 600, and restart the member.";
     } else {
-        f = add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name);
+        f = doctor_add(r, DOCTOR_SEAL, DOCTOR_WARNING, m, "%s is sealed", m->name);
         f->action = arena_format(r->arena,
                                  "If an operator sealed it, run confman seal unseal against it. To "
                                  "see what it is waiting for: confman seal status --endpoint %.*s",
@@ -538,13 +483,13 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
 {
     struct span missing = r->cluster->missing_key;
     if (m == r->cluster->self && missing.len)
-        add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The %s key (%.*s) is missing",
-            span_is(missing, "confman/seal") ? "root" : "encryption", SPAN_ARG(missing))
+        doctor_add(r, DOCTOR_SEAL, DOCTOR_ERROR, NULL, "The %s key (%.*s) is missing",
+                   span_is(missing, "confman/seal") ? "root" : "encryption", SPAN_ARG(missing))
             ->action =
             "The secrets or CA keys that need it cannot be decrypted. Restore the key before "
             "the next compaction; see docs/runbooks/sealed.md.";
     if (m == r->cluster->self && r->cluster->seal_without_recovery)
-        add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL, "The seal has no recovery key")->action =
+        doctor_add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL, "The seal has no recovery key")->action =
             arena_format(r->arena,
                          "If the key service is down or loses its key, no backup can be opened. "
                          "Create a recovery key: confman seal migrate %s --recovery-key",
@@ -552,7 +497,8 @@ static void check_seal(struct doctor_report *r, const struct doctor_member *m)
     if (m->facts.sealed)
         report_sealed(r, m);
     else if (m->bad_seal_file)
-        add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file", m->name)
+        doctor_add(r, DOCTOR_SEAL, DOCTOR_ERROR, m, "%s has an unreadable or wrong seal key file",
+                   m->name)
             ->action =
             "Do not restart it: it may have the last copy of the key. Restore the files that "
             "--seal-key-file and --seal-key-file-previous name, with mode 600, or see "
@@ -589,27 +535,29 @@ static void check_settings(struct doctor_report *r)
 {
     const char *names = list_lacking(r, has_compaction);
     if (names)
-        add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s", names)
+        doctor_add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s",
+                   names)
             ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
                        "member, for example to 24h.";
     bool lacks_ca = r->cluster->needs_ca && !r->cluster->has_ca && r->cluster->quorum_confirmed;
     if (lacks_ca && r->cluster->region_removed)
-        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
-            "This region was removed, so it no longer has the cluster CA")
+        doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
+                   "This region was removed, so it no longer has the cluster CA")
             ->action = "Members cannot renew their certificates. Run confman region recover, or "
                        "supply certificates yourself and remove --managed-tls-dir.";
     else if (lacks_ca)
-        add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL, "The cluster CA is missing or damaged")
+        doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
+                   "The cluster CA is missing or damaged")
             ->action = "Members cannot renew their certificates, and no machine can join. Restore "
                        "a backup with confman init --restore, or supply certificates yourself and "
                        "remove --managed-tls-dir.";
     if (r->cluster->ca_rotating)
-        add(r, DOCTOR_CERTIFICATES, DOCTOR_ADVICE, NULL,
-            "A rotation of the cluster CA is not finished")
+        doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_ADVICE, NULL,
+                   "A rotation of the cluster CA is not finished")
             ->action = "The former CA is still trusted. Give your clients the file from confman ca "
                        "export, and then run: confman ca finish";
     if (!r->cluster->auth_enabled)
-        add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL, "Authentication is off")->action =
+        doctor_add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL, "Authentication is off")->action =
             "Anyone who can connect can read and change everything. Before production, add the "
             "user root and run: confman auth enable";
 }
@@ -618,12 +566,12 @@ static void check_dns_user(struct doctor_report *r)
 {
     const char *user = r->cluster->unusable_dns_user;
     if (user && !user[0])
-        add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL,
-            "DNS refuses all queries, because dns-user is not set")
+        doctor_add(r, DOCTOR_AUTHENTICATION, DOCTOR_ADVICE, NULL,
+                   "DNS refuses all queries, because dns-user is not set")
             ->action = "With authentication, queries run as that user. See docs/services/dns.md.";
     else if (user)
-        add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
-            "DNS refuses all queries, because its dns-user %s is missing or disabled", user)
+        doctor_add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
+                   "DNS refuses all queries, because its dns-user %s is missing or disabled", user)
             ->action = arena_format(
             r->arena, "Run: confman role grant dns --services default --verbs read && confman %s",
             span_starts(span_text(user), SPAN("service:"))
@@ -638,7 +586,8 @@ static void check_page_keys(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     if (c->n_page_keys)
-        add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
+        doctor_add(
+            r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
             "Pages of --cors may use %zu of the projects' keys, which visitors can then read",
             c->n_page_keys)
             ->action = arena_format(
@@ -659,7 +608,7 @@ static const char *explain_overdue(struct doctor_report *r, const struct doctor_
                         f->newest_s <= 0 || age_s < 0
                             ? "No earlier backup is known there"
                             : arena_format(r->arena, "The last good backup there is %s old",
-                                           format_duration(r, age_s * 1000)));
+                                           doctor_format_duration(r, age_s * 1000)));
 }
 
 /* Uses the backup times that all members report. Only the leader writes backups, so each member
@@ -667,7 +616,7 @@ static const char *explain_overdue(struct doctor_report *r, const struct doctor_
 static void check_backups(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
-    const struct doctor_member *leader = find_member(c, c->leader);
+    const struct doctor_member *leader = doctor_find_member(c, c->leader);
     const char *lacking = list_lacking(r, has_backups);
     bool any = false, recent = false, known = leader && leader->reported;
     FOR_MEMBERS(m, c)
@@ -680,22 +629,24 @@ static void check_backups(struct doctor_report *r)
                                2 * (double)f->backup_interval_s;
     }
     if (known && leader->facts.backup_overdue)
-        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
             explain_overdue(r, leader);
     else if (any && known && !has_backups(&leader->facts))
-        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
-            "No backups are written, because the leader %s has no backup directory", leader->name)
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
+                   "No backups are written, because the leader %s has no backup directory",
+                   leader->name)
             ->action = "Set --backup-dir on every member.";
     else if (lacking)
-        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s", lacking)
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s",
+                   lacking)
             ->action = "Set --backup-url or --backup-dir on every member, unless you run confman "
                        "snapshot save "
                        "regularly.";
     if (any && !recent &&
         !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
-        add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
-                known ? "the leader has not finished its first backup"
-                      : "only the leader knows of them, and it has not reported");
+        doctor_add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
+                       known ? "the leader has not finished its first backup"
+                             : "only the leader knows of them, and it has not reported");
 }
 
 /* Finds what would be lost together with the members. A single server that `confman init` did not
@@ -713,30 +664,32 @@ static void check_copies(struct doctor_report *r)
             keeping = keeping ? arena_format(r->arena, "%s, %s", keeping, m->name) : m->name;
     }
     if (keeping && any_leave)
-        add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, NULL, "Backups are not sent off the machine by %s",
-            keeping)
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, NULL,
+                   "Backups are not sent off the machine by %s", keeping)
             ->action = "Only the leader makes backups, and any member can become the leader. Set "
                        "the same --backup-url or --backup-command on every member.";
     else if (keeping && matters)
-        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Backups exist only on the members")->action =
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Backups exist only on the members")
+            ->action =
             "They are lost with the members. Set --backup-url or --backup-command on every member; "
             "see docs/operate/backup.md.";
     if (c->seal_key_lacks_copy && (matters || any_leave))
-        add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL, "The seal key may exist only on the members")
+        doctor_add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL,
+                   "The seal key may exist only on the members")
             ->action =
             "Without it, the secrets and the uploaded backups are lost. Copy the key file "
             "to a safe place, apart from the backups, and then run: confman seal "
             "confirm-copy FILE";
 }
 
-/* ---- rotations, sinks, regions and guards ---- */
+/* ---- rotations, sinks and guards ---- */
 
 static void check_rotations(struct doctor_report *r)
 {
     for (size_t i = 0; i < r->cluster->n_rotations; i++) {
         const struct doctor_rotation *x = &r->cluster->rotations[i];
-        add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL, "The rotation of %.*s %s", SPAN_ARG(x->name),
-            x->problem)
+        doctor_add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL, "The rotation of %.*s %s",
+                   SPAN_ARG(x->name), x->problem)
             ->action = x->action;
     }
 }
@@ -745,9 +698,9 @@ static void check_leases(struct doctor_report *r)
 {
     const struct doctor_lease *l = &r->cluster->failing_lease;
     if (l->id)
-        add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL,
-            "The lease %s has ended, but its account %s cannot be dropped: %s", l->id, l->account,
-            l->error)
+        doctor_add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL,
+                   "The lease %s has ended, but its account %s cannot be dropped: %s", l->id,
+                   l->account, l->error)
             ->action = arena_format(
             r->arena,
             "Check the database and the role's revocation_statements. If you drop the account "
@@ -759,165 +712,34 @@ static void check_sinks(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     if (c->sinks_hidden)
-        add_gap(r, 1u << DOCTOR_SINKS, NULL, "you need permission to read confman/sink/");
+        doctor_add_gap(r, 1u << DOCTOR_SINKS, NULL, "you need permission to read confman/sink/");
     for (size_t i = 0; i < c->n_sinks; i++) {
         const struct doctor_sink *s = &c->sinks[i];
         const char *name = arena_text(r->arena, s->name);
         if (span_is(s->state, "stopped"))
-            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is stopped", name)->action =
+            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is stopped", name)
+                ->action =
                 arena_format(r->arena,
                              "Start it; if members run it, their logs say why it ended. If it is "
                              "no longer needed: confman sink delete %s",
                              name);
         else if (span_is(s->state, "failing"))
-            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is failing", name)->action =
-                "Check its target. To see the error: confman sink list";
+            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is failing", name)
+                ->action = "Check its target. To see the error: confman sink list";
         else if (s->lag_ms > SINK_LAG_MS_MAX)
-            add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is %s behind", name,
-                format_duration(r, s->lag_ms))
+            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is %s behind", name,
+                       doctor_format_duration(r, s->lag_ms))
                 ->action = "Check the load on its target. To see its progress: confman sink list";
     }
-}
-
-static bool region_is_away(const struct doctor_cluster *c, struct span name)
-{
-    for (size_t i = 0; i < c->n_region_alarms; i++)
-        if (span_is(c->region_alarms[i].kind, "away") &&
-            span_equal(c->region_alarms[i].region, name))
-            return true;
-    return false;
-}
-
-static bool blocks_writes(const struct doctor_cluster *c, struct span alarm)
-{
-    return span_is(alarm, "fenced") || span_is(alarm, "standby") || span_is(alarm, "clock_skew") ||
-           span_is(alarm, "removed") || span_is(alarm, "home_away") ||
-           (c->standby && span_is(alarm, "duplicate"));
-}
-
-static void check_regions(struct doctor_report *r)
-{
-    const struct doctor_cluster *c = r->cluster;
-    const struct doctor_member *leader = find_member(c, c->leader);
-    for (size_t i = 0; i < c->n_region_alarms; i++) {
-        const struct peer_region_alarm *a = &c->region_alarms[i];
-        /* Report a recovering region as a warning instead of an error, because recovery finishes by
-         * itself. The alarm has no field for the region's state, so recovery is recognized from the
-         * alarm's text. */
-        bool recovers =
-            span_is(a->kind, "health") &&
-            span_starts(a->text, ARENA_JOIN(r->arena, a->region, SPAN(" is recovering:")));
-        struct doctor_finding *f =
-            a->region.len
-                ? add(r, DOCTOR_REGIONS, recovers ? DOCTOR_WARNING : DOCTOR_ERROR, NULL,
-                      "Region %.*s needs attention (%.*s)", SPAN_ARG(a->region), SPAN_ARG(a->kind))
-                : add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "This region needs attention (%.*s)",
-                      SPAN_ARG(a->kind));
-        f->action = arena_text(r->arena, a->text);
-        f->since_ms = a->since_ms;
-        /* A region that is cut off also misses the home, but its own alarm gives the cause. */
-        if (blocks_writes(c, a->kind) &&
-            (!r->unwritable || (r->local_keys_writable && !span_is(a->kind, "home_away")))) {
-            /* This alarm blocks writes to the keys that regions share. The alarm's text starts with
-             * the cause, so use that text as the reason why writes fail. */
-            r->unwritable = f->action;
-            r->local_keys_writable = true;
-        }
-    }
-    for (size_t i = 0; i < c->n_regions; i++) {
-        const struct doctor_region *o = &c->regions[i];
-        if (c->region_removed || region_is_away(c, o->name))
-            continue;
-        if (o->lag_ms > REGION_LAG_MS_MAX)
-            add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "This region is %s behind region %.*s",
-                format_duration(r, o->lag_ms), SPAN_ARG(o->name))
-                ->action = "Check the link between them: confman region status";
-        if (o->overdue)
-            add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
-                "Region %.*s is more than 10 seconds behind this region", SPAN_ARG(o->name))
-                ->action = "It may serve old data. Check the link with confman region status "
-                           "(column UNCONFIRMED), and run confman doctor in that region.";
-    }
-    if (c->n_regions && !(leader && leader->reported))
-        add_gap(r, 1u << DOCTOR_REGIONS, NULL,
-                "only the leader knows all alarms, and it has not reported");
-}
-
-static void check_failover(struct doctor_report *r)
-{
-    const struct doctor_cluster *c = r->cluster;
-    if (c->stopped_home.len && !r->unwritable) {
-        struct doctor_finding *f =
-            add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "The home region %.*s accepts no writes",
-                SPAN_ARG(c->stopped_home));
-        f->action = "It is drained, or cut off from most regions. See confman region status. To "
-                    "move its prefixes to the region TO: confman region failover TO";
-        r->unwritable = f->title;
-        r->local_keys_writable = true;
-    }
-    if (c->bare_majority)
-        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL, "Writes stop if one more region is lost")
-            ->action = "A home region needs a majority of regions. If a region will not be back "
-                       "soon, shut it down and run: confman region remove NAME --force";
-    if (c->could_fence)
-        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL, "A home region that is cut off keeps writing")
-            ->action = "After a failover, its writes become conflicts. To stop them, upgrade all "
-                       "regions and run: confman region failover-mode manual";
-    if (c->failover_by_option)
-        add(r, DOCTOR_REGIONS, DOCTOR_ADVICE, NULL,
-            "Only regions with --region-failover-seconds take over automatically")
-            ->action =
-            "Once such a region is the home, there may be none to replace it. To let any "
-            "region take over, upgrade all regions and run: confman region failover-mode automatic";
-    if (c->failover_inactive)
-        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "Automatic failover cannot work")->action =
-            "It needs three regions that are not shards. Add a region, bring a removed one back "
-            "with confman region recover, or run: confman region failover-mode manual";
-}
-
-static void check_shared_data(struct doctor_report *r)
-{
-    const struct doctor_cluster *c = r->cluster;
-    if (c->conflicts)
-        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "%lld conflict%s between regions",
-            (long long)c->conflicts, c->conflicts == 1 ? "" : "s")
-            ->action =
-            "These writes were acknowledged, but may not be in effect. After a failover, run "
-            "confman region recover. Restore or discard the rest: confman region conflicts";
-    for (size_t i = 0; i < c->n_sole_prefixes; i++) {
-        const struct doctor_sole_prefix *p = &c->sole_prefixes[i];
-        add(r, DOCTOR_REGIONS, p->removed.len ? DOCTOR_WARNING : DOCTOR_ADVICE, NULL,
-            "Only region %.*s holds %.*s", SPAN_ARG(p->holder), SPAN_ARG(p->prefix))
-            ->action = p->removed.len
-                           ? arena_format(r->arena,
-                                          "%.*s had a copy, but was removed. Bring it back with "
-                                          "confman region recover, "
-                                          "or change the list with confman region share --force.",
-                                          SPAN_ARG(p->removed))
-                           : "If that region is lost, the writes since its last backup are lost "
-                             "without an alarm. "
-                             "Back it up often, or add a region with confman region share.";
-    }
-}
-
-static void check_environments(struct doctor_report *r)
-{
-    const struct doctor_cluster *c = r->cluster;
-    if (c->broken_ancestry.len)
-        add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
-            "The ancestors of environment %.*s form a cycle or are too many",
-            SPAN_ARG(c->broken_ancestry))
-            ->action = "Two home regions may have set parents at the same time. See confman "
-                       "environment list, and correct one with confman environment set";
 }
 
 static void check_guards(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     if (c->guards_hidden)
-        add_gap(r, 1u << DOCTOR_GUARDS, NULL, "you need permission to read confman/guard/");
+        doctor_add_gap(r, 1u << DOCTOR_GUARDS, NULL, "you need permission to read confman/guard/");
     if (c->idle_rule)
-        add(r, DOCTOR_GUARDS, DOCTOR_WARNING, NULL, "The %s protects nothing", c->idle_rule)
+        doctor_add(r, DOCTOR_GUARDS, DOCTOR_WARNING, NULL, "The %s protects nothing", c->idle_rule)
             ->action = "* is not a wildcard. Delete it, and set it again under a name that ends "
                        "with a slash, such as app/";
 }
@@ -926,24 +748,25 @@ static void check_recovery(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     if (c->self->advertised)
-        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s advertises %s, but is registered at %s",
-            c->self->name, c->self->advertised, c->self->peer)
+        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self,
+                   "%s advertises %s, but is registered at %s", c->self->name, c->self->advertised,
+                   c->self->peer)
             ->action = "Run confman member update, or correct advertise-peer and restart the "
                        "member. See docs/runbooks/move-member.md";
     if (c->forced)
-        add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
-            c->self->name)
+        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
+                   c->self->name)
             ->action = "Remove that setting and restart the member. It acts only once, and cannot "
                        "be used again until the member has started without it.";
     FOR_MEMBERS(m, c)
     {
         if (m->dir_copied)
-            add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m,
-                "The data directory of %s was copied or moved", m->name)
+            doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, m,
+                       "The data directory of %s was copied or moved", m->name)
                 ->action = COPIED_DIR_ADVICE;
     }
     if (c->copy)
-        add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
+        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "This cluster is a test copy")->action =
             "It was restored with --copy, so " COPY_OMITS " are off. For production, restore the "
             "backup without --copy.";
 }
@@ -957,8 +780,8 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     check_quorum(out);
     check_alarms(out);
     if (!has_quorum(c))
-        add_gap(out, 1u << DOCTOR_INTEGRITY | 1u << DOCTOR_LAG, NULL,
-                "members can be compared only while there is a leader");
+        doctor_add_gap(out, 1u << DOCTOR_INTEGRITY | 1u << DOCTOR_LAG, NULL,
+                       "members can be compared only while there is a leader");
     FOR_MEMBERS(m, c)
     {
         check_member(out, m);
@@ -982,13 +805,10 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         check_sinks(out);
         check_rotations(out);
         check_leases(out);
-        check_regions(out);
-        check_failover(out);
-        check_shared_data(out);
-        check_environments(out);
+        doctor_check_regions(out);
     }
     check_guards(out);
     for (const struct doctor_finding *f = c->flags; f; f = f->next)
-        add(out, f->check, f->severity, NULL, "%s", f->title)->action = f->action;
+        doctor_add(out, f->check, f->severity, NULL, "%s", f->title)->action = f->action;
     doctor_group_findings(out);
 }

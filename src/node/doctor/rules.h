@@ -141,7 +141,7 @@ struct doctor_cluster {
     const struct doctor_sink *sinks;
     const struct span *open_guards;
     size_t n_open_guards;
-    const char *idle_rule; /* a guard or schema that covers nothing, or NULL */
+    const char *idle_rule;              /* a guard or schema that covers nothing, or NULL */
     const struct doctor_finding *flags; /* see flag_needs.h and off_variants.h */
     const struct doctor_region *regions;
     const struct doctor_rotation *rotations; /* those with a problem that the caller may read */
@@ -170,6 +170,10 @@ struct doctor_finding {
     const struct doctor_member *member; /* NULL if it concerns the whole cluster */
     bool repeats; /* an earlier finding reports the same problem, for this member too */
     const char *title, *action;
+    /* With `check` and `member`, these identify the problem while the figures in its title change.
+     * `kind` is the title's format. A rule that can find several objects names one in `subject`. */
+    const char *kind;
+    struct span subject;
     int64_t since_ms; /* 0 if unknown */
     struct doctor_finding *next;
 };
@@ -204,6 +208,28 @@ void doctor_list_certificates(const struct peer_facts *f,
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m);
 void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
                             struct doctor_report *out);
+
+/* ---- findings.c: what a file of rules uses; doctor_run_diagnostics calls each such file ---- */
+
+#define FOR_MEMBERS(m, c)                                                                          \
+    for (const struct doctor_member *m = (c)->members; m < (c)->members + (c)->n_members; m++)
+
+/* Adds a finding about the member `m`, or about the cluster if it is NULL. The caller sets
+ * `action`. */
+__attribute__((format(printf, 5, 6))) struct doctor_finding *
+doctor_add(struct doctor_report *r, enum doctor_check check, enum doctor_severity severity,
+           const struct doctor_member *m, const char *title, ...);
+void doctor_add_gap(struct doctor_report *r, unsigned checks, const struct doctor_member *m,
+                    const char *reason);
+/* Makes the finding the reason why writes fail, unless there is one already. */
+void doctor_block_writes(struct doctor_report *r, const struct doctor_finding *f);
+const char *doctor_format_duration(struct doctor_report *r, int64_t ms);
+const char *doctor_format_size(struct doctor_report *r, uint64_t bytes);
+const struct doctor_member *doctor_find_member(const struct doctor_cluster *c, uint64_t id);
+
+/* ---- the other files of rules ---- */
+
+void doctor_check_regions(struct doctor_report *r);
 
 /* ---- group.c ---- */
 
