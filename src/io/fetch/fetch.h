@@ -27,6 +27,9 @@ struct fetch {
     struct span bytes; /* ... or, if its data is not NULL, posted as it is */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
+    /* If these are set, the URL is smtp(s)://[USER:PASSWORD@]HOST[:PORT], `bytes` is a mail, and the
+     * status is the last SMTP reply. Commas separate the recipients. */
+    const char *mail_from, *mail_to;
     const char *method; /* an idempotent one that replaces GET or POST; may be NULL */
     /* After a temporary failure, a repeat may begin for so long after the first attempt began. It
      * is 0 for a caller that schedules its own repeats by fetch_retry_policy. */
