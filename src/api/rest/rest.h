@@ -75,6 +75,7 @@ struct rest_call {
         struct project_request *project;
         struct region_rest_request *regions;
         struct search_query *search;
+        struct settings_request *settings;
         struct share_request *share;
         struct sink_query *changes;
         struct spring_ask *spring;

@@ -86,6 +86,14 @@ struct subsystem {
      * drop all its references to the old state. */
     void (*dropped)(struct node *n);
     void (*installed)(struct node *n); /* called when a received checkpoint has been loaded */
+    /* Returns false, with the reason in `why` (PARAM_WHY_MAX bytes), if the subsystem could not
+     * work with these settings. They differ from n->params only in those that can be stored. It
+     * changes nothing, and may be called for settings that are never used. */
+    bool (*check_settings)(struct node *n, const struct params *p, char *why);
+    /* Called when stored settings have changed n->params, to values that `check_settings` has
+     * accepted. It runs only after every `begin`, and must not call Raft. A text is overwritten in
+     * place, so other threads and pending work need copies. `before` is valid during the call. */
+    void (*settings)(struct node *n, const struct params *before);
     /* If true, the `iteration`, `tick`, `measure`, `series` and `health` callbacks also run while a
      * received checkpoint is being loaded. They are skipped by default, because the state machine
      * is empty during that time. */
@@ -156,6 +164,8 @@ bool subsystems_try_release_versions(
 void subsystems_cache_gauges(struct node *n);
 void subsystems_on_state_machine_unloaded(struct node *n);
 void subsystems_on_state_machine_installed(struct node *n);
+bool subsystems_check_settings(struct node *n, const struct params *p, char *why);
+void subsystems_on_settings_changed(struct node *n, const struct params *before);
 bool subsystems_run_background_step(struct node *n);
 bool subsystems_on_loop_iteration_end(struct node *n);
 void subsystems_tick(struct node *n);
@@ -212,6 +222,7 @@ struct states {
     struct visitors *visitors;
     struct doctor *doctor;
     struct enroll *enroll;
+    struct settings *settings;
     /* True if building the service catalog was postponed until the members' addresses are known. */
     bool catalog_awaits_members;
     /* True if this member is sealed, and another one may not be (node/doctor/facts.c). */

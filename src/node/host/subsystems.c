@@ -115,6 +115,22 @@ void subsystems_on_state_machine_installed(struct node *n)
             n->subsystems.table[i]->installed(n);
 }
 
+bool subsystems_check_settings(struct node *n, const struct params *p, char *why)
+{
+    for (size_t i = 0; i < n->subsystems.n; i++)
+        if (n->subsystems.table[i]->check_settings &&
+            !n->subsystems.table[i]->check_settings(n, p, why))
+            return false;
+    return true;
+}
+
+void subsystems_on_settings_changed(struct node *n, const struct params *before)
+{
+    for (size_t i = 0; i < n->subsystems.n && !n->subsystems.ended; i++)
+        if (n->subsystems.table[i]->settings)
+            n->subsystems.table[i]->settings(n, before);
+}
+
 bool subsystems_run_background_step(struct node *n)
 {
     bool more = false;

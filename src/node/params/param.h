@@ -1,11 +1,20 @@
 /* param: the server's parameters, from param.def. In rising order of precedence, the sources are
- * defaults, the YAML file, CONFMAN_ variables and flags. */
+ * defaults, the YAML file, CONFMAN_ variables, flags and the cluster (node/settings). */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/err.h"
 
 enum { PARAM_TEXT_MAX = 4096, PARAM_WHY_MAX = 1024, PARAM_WARNINGS_MAX = 32 };
+
+enum {
+#define PARAM(field, ...) PARAM_ROW_##field,
+#include "node/params/param.def"
+#undef PARAM
+    PARAM_COUNT
+};
+
+enum param_source { FROM_DEFAULT, FROM_FILE, FROM_VARIABLE, FROM_OPTION, FROM_CLUSTER };
 
 struct params {
 #define PARAM(field, name, type, value, low, high, unit, section, text) PARAM_FIELD_##type(field)
@@ -17,6 +26,7 @@ struct params {
 #undef PARAM_FIELD_TEXT
 #undef PARAM_FIELD_NUMBER
 #undef PARAM_FIELD_FLAG
+    uint8_t sources[PARAM_COUNT]; /* enum param_source */
     /* No setting, but found at the start: data_dir was copied or moved, and nobody has confirmed
      * it. The member must not act on other systems, which may still belong to the original. */
     bool data_dir_is_copied;

@@ -12,12 +12,6 @@ struct param { /* a row of param.def */
     int64_t value, low, high;
 };
 
-enum {
-#define PARAM(field, ...) PARAM_ROW_##field,
-#include "node/params/param.def"
-#undef PARAM
-    PARAM_COUNT
-};
 extern const struct param param_table[PARAM_COUNT];
 
 /* ---- param.c ---- */
@@ -49,6 +43,17 @@ void param_set_default(struct params *p, const struct param *param);
  * with that name exists, the word is used as the path (keep_literal_path). */
 void param_reset_to_default_for_null_value(struct params *p, const struct param *param,
                                            const char *null_text, const char *source);
+
+/* ---- param_scope.c ---- */
+
+enum param_scope {
+    PARAM_OF_MEMBER, /* names this member, or its own files */
+    PARAM_LOCAL,     /* A joining member takes it over, but members may differ. */
+    PARAM_PRESENT,   /* a path that all members or none should have */
+    PARAM_EQUAL,     /* should be equal on all members, but stays in the file */
+    PARAM_STORED,    /* should be equal on all members, and can be stored in the cluster */
+};
+enum param_scope param_scope_of(const struct param *row);
 
 /* ---- param_file.c ---- */
 
