@@ -248,7 +248,7 @@ NEEDS = {
         account/ approle/ cluster/ca cluster/join/ cluster/member/ cluster/region/
         cluster/token/ confirmed/ cubbyhole/ database-seen/ database/ directory/ disabled/
         issuer/ keyring-new/ keyring/ login/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/
-        pending/ resolved/ rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/
+        pending/ problem/ resolved/ rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/
         timeline/""",
 }
 ALLOWED = {"key": {"narrow", "broad", "root"}, "all": {"broad", "root"}, "root": {"root"}}
