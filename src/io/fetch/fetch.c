@@ -1,7 +1,5 @@
 #include "io/fetch/fetch_int.h"
-#define CURL_DISABLE_TYPECHECK /* Its macros cannot call through a function pointer. */
 #include <arpa/inet.h>
-#include <curl/curl.h>
 #include <malloc.h>
 #include <openssl/ssl.h>
 #include <pthread.h>
@@ -13,7 +11,6 @@
 #include "base/text.h"
 #include "base/url.h"
 #include "base/version.h"
-#include "io/library/library.h"
 
 /* ---- memory: requests and answers pass through libcurl, and there are keys in them ---- */
 
@@ -37,24 +34,15 @@ static void *wiping_realloc(void *p, size_t size)
 
 /* ---- loading: libcurl needs some 25 more libraries, and most processes never use it ---- */
 
-/* clang-format off */
-#define FUNCTIONS(X)                                                                      \
-    X(curl_global_init_mem) X(curl_easy_init) X(curl_easy_setopt) X(curl_easy_perform)    \
-    X(curl_easy_getinfo) X(curl_easy_reset) X(curl_easy_cleanup) X(curl_easy_strerror)    \
-    X(curl_slist_append) X(curl_slist_free_all) X(curl_url) X(curl_url_set)               \
-    X(curl_url_get) X(curl_url_cleanup) X(curl_free)
-/* clang-format on */
-static struct {
-    FUNCTIONS(LIBRARY_POINTER)
-} lib;
+struct libcurl libcurl;
 static char load_error[FETCH_WHY_MAX];
 
 static void load(void)
 {
-    static const char *const names[] = { FUNCTIONS(LIBRARY_NAME) NULL };
-    const char *why = library_load("libcurl.so.4", names, &lib);
-    if (!why && lib.curl_global_init_mem(CURL_GLOBAL_DEFAULT, malloc, wiping_free, wiping_realloc,
-                                         strdup, calloc) != CURLE_OK)
+    static const char *const names[] = { LIBCURL_FUNCTIONS(LIBRARY_NAME) NULL };
+    const char *why = library_load("libcurl.so.4", names, &libcurl);
+    if (!why && libcurl.curl_global_init_mem(CURL_GLOBAL_DEFAULT, malloc, wiping_free,
+                                             wiping_realloc, strdup, calloc) != CURLE_OK)
         why = "it cannot be initialized";
     if (why)
         snprintf(load_error, sizeof(load_error),
@@ -111,18 +99,20 @@ bool fetch_allows(const char *url)
 static bool curl_finds_near(const char *url)
 {
     char *host = NULL;
-    CURLU *u = lib.curl_url();
+    CURLU *u = libcurl.curl_url();
     CHECK(u != NULL);
-    bool near = lib.curl_url_set(u, CURLUPART_URL, url, 0) == CURLUE_OK &&
-                lib.curl_url_get(u, CURLUPART_HOST, &host, 0) == CURLUE_OK &&
+    bool near = libcurl.curl_url_set(u, CURLUPART_URL, url, 0) == CURLUE_OK &&
+                libcurl.curl_url_get(u, CURLUPART_HOST, &host, 0) == CURLUE_OK &&
                 is_near(span_text(host));
-    lib.curl_free(host);
-    lib.curl_url_cleanup(u);
+    libcurl.curl_free(host);
+    libcurl.curl_url_cleanup(u);
     return near;
 }
 
 static bool may_send(const struct fetch *f)
 {
+    if (f->mail_from)
+        return strncmp(f->url, "smtp://", 7) == 0 || strncmp(f->url, "smtps://", 8) == 0;
     if (f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)
         return true;
     return fetch_allows(f->url) &&
@@ -138,7 +128,7 @@ static size_t take(char *data, size_t one, size_t n, void *context)
     buf_put(f->body, data, one * n);
     long status = 0;
     if (f->on_body)
-        lib.curl_easy_getinfo(f->connection, CURLINFO_RESPONSE_CODE, &status);
+        libcurl.curl_easy_getinfo(f->connection, CURLINFO_RESPONSE_CODE, &status);
     if (status == 200)
         f->on_body(f);
     return one * n;
@@ -175,10 +165,10 @@ static int goes_on(void *context, curl_off_t a, curl_off_t b, curl_off_t d, curl
 static struct curl_slist *set_headers(CURL *c, const struct fetch *f)
 {
     struct curl_slist *list =
-        f->json ? lib.curl_slist_append(NULL, "Content-Type: application/json") : NULL;
+        f->json ? libcurl.curl_slist_append(NULL, "Content-Type: application/json") : NULL;
     for (size_t i = 0; i < f->n_headers; i++)
-        list = lib.curl_slist_append(list, f->headers[i]);
-    lib.curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
+        list = libcurl.curl_slist_append(list, f->headers[i]);
+    libcurl.curl_easy_setopt(c, CURLOPT_HTTPHEADER, list);
     return list;
 }
 
@@ -188,60 +178,60 @@ static void set_client_tls(CURL *c, const struct fetch *f)
                               CURL_BLOB_COPY };
     struct curl_blob key = { (void *)(uintptr_t)f->key_text.data, f->key_text.len, CURL_BLOB_COPY };
     if (cert.len)
-        lib.curl_easy_setopt(c, CURLOPT_SSLCERT_BLOB, &cert);
+        libcurl.curl_easy_setopt(c, CURLOPT_SSLCERT_BLOB, &cert);
     if (key.len)
-        lib.curl_easy_setopt(c, CURLOPT_SSLKEY_BLOB, &key);
+        libcurl.curl_easy_setopt(c, CURLOPT_SSLKEY_BLOB, &key);
     if (f->skip_verify) {
-        lib.curl_easy_setopt(c, CURLOPT_SSL_VERIFYPEER, 0L);
-        lib.curl_easy_setopt(c, CURLOPT_SSL_VERIFYHOST, 0L);
+        libcurl.curl_easy_setopt(c, CURLOPT_SSL_VERIFYPEER, 0L);
+        libcurl.curl_easy_setopt(c, CURLOPT_SSL_VERIFYHOST, 0L);
     }
 }
 
 static void set_up(CURL *c, struct fetch *f, char *error)
 {
-    lib.curl_easy_setopt(c, CURLOPT_URL, f->url);
-    lib.curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
-    lib.curl_easy_setopt(c, CURLOPT_FOLLOWLOCATION, 0L);
-    lib.curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L);
-    lib.curl_easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)f->timeout_ms);
-    lib.curl_easy_setopt(c, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
-    lib.curl_easy_setopt(c, CURLOPT_USERAGENT, "confman/" CONFMAN_VERSION);
-    lib.curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
-    lib.curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
-    lib.curl_easy_setopt(c, CURLOPT_HEADERFUNCTION, take_header);
-    lib.curl_easy_setopt(c, CURLOPT_HEADERDATA, f);
-    lib.curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
-    lib.curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
+    libcurl.curl_easy_setopt(c, CURLOPT_URL, f->url);
+    libcurl.curl_easy_setopt(c, CURLOPT_PROTOCOLS_STR, "http,https");
+    libcurl.curl_easy_setopt(c, CURLOPT_FOLLOWLOCATION, 0L);
+    libcurl.curl_easy_setopt(c, CURLOPT_NOSIGNAL, 1L);
+    libcurl.curl_easy_setopt(c, CURLOPT_TIMEOUT_MS, (long)f->timeout_ms);
+    libcurl.curl_easy_setopt(c, CURLOPT_SSLVERSION, (long)CURL_SSLVERSION_TLSv1_2);
+    libcurl.curl_easy_setopt(c, CURLOPT_USERAGENT, "confman/" CONFMAN_VERSION);
+    libcurl.curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
+    libcurl.curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
+    libcurl.curl_easy_setopt(c, CURLOPT_HEADERFUNCTION, take_header);
+    libcurl.curl_easy_setopt(c, CURLOPT_HEADERDATA, f);
+    libcurl.curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
+    libcurl.curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
     if (f->ca_file && f->ca_file[0])
-        lib.curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
+        libcurl.curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
     if (f->ca_text.len) {
         struct curl_blob pem = { (void *)(uintptr_t)f->ca_text.data, f->ca_text.len,
                                  CURL_BLOB_COPY };
-        lib.curl_easy_setopt(c, CURLOPT_CAINFO_BLOB, &pem);
-        lib.curl_easy_setopt(c, CURLOPT_CAPATH, NULL);
+        libcurl.curl_easy_setopt(c, CURLOPT_CAINFO_BLOB, &pem);
+        libcurl.curl_easy_setopt(c, CURLOPT_CAPATH, NULL);
     }
     if (f->form || f->json)
-        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
-    if (f->bytes.data) {
-        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)f->bytes.len);
-        lib.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->bytes.data);
+        libcurl.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
+    if (f->bytes.data && !f->mail_from) {
+        libcurl.curl_easy_setopt(c, CURLOPT_POSTFIELDSIZE_LARGE, (curl_off_t)f->bytes.len);
+        libcurl.curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->bytes.data);
     }
     if (f->method)
-        lib.curl_easy_setopt(c, CURLOPT_CUSTOMREQUEST, f->method);
-    lib.curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
+        libcurl.curl_easy_setopt(c, CURLOPT_CUSTOMREQUEST, f->method);
+    libcurl.curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);
     if (strncasecmp(f->url, "http:", 5) == 0)
-        lib.curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */
+        libcurl.curl_easy_setopt(c, CURLOPT_PROXY, ""); /* what goes to this machine stays on it */
     if (f->stop) {
-        lib.curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L);
-        lib.curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, goes_on);
-        lib.curl_easy_setopt(c, CURLOPT_XFERINFODATA, f);
+        libcurl.curl_easy_setopt(c, CURLOPT_NOPROGRESS, 0L);
+        libcurl.curl_easy_setopt(c, CURLOPT_XFERINFOFUNCTION, goes_on);
+        libcurl.curl_easy_setopt(c, CURLOPT_XFERINFODATA, f);
     }
 }
 
 void fetch_close(struct fetch *f)
 {
     if (f->connection)
-        lib.curl_easy_cleanup(f->connection);
+        libcurl.curl_easy_cleanup(f->connection);
     f->connection = NULL;
 }
 
@@ -287,24 +277,28 @@ enum err fetch_attempt(struct fetch *f)
         redact_urls(f->why);
         return ERR_BAD_REQUEST;
     }
-    CURL *c = f->connection = f->connection ? f->connection : lib.curl_easy_init();
+    CURL *c = f->connection = f->connection ? f->connection : libcurl.curl_easy_init();
     CHECK(c != NULL);
     set_up(c, f, error);
     set_client_tls(c, f);
-    struct curl_slist *headers = set_headers(c, f);
-    CURLcode e = lib.curl_easy_perform(c);
-    lib.curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
-    lib.curl_easy_getinfo(c, CURLINFO_RETRY_AFTER, &retry_after_s);
+    struct span unsent;
+    struct curl_slist *list =
+        f->mail_from ? smtp_set_up(c, f, curl_finds_near(f->url), &unsent) : set_headers(c, f);
+    CURLcode e = libcurl.curl_easy_perform(c);
+    libcurl.curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
+    libcurl.curl_easy_getinfo(c, CURLINFO_RETRY_AFTER, &retry_after_s);
     if (f->keeps)
-        lib.curl_easy_reset(c);
+        libcurl.curl_easy_reset(c);
     else
         fetch_close(f);
-    lib.curl_slist_free_all(headers);
+    libcurl.curl_slist_free_all(list);
     f->status = (int)status;
     f->retry_after_s = retry_after_s;
     f->outcome = outcome_of(e);
     if (e == CURLE_OK)
         return ERR_OK;
+    if (f->mail_from && smtp_explain_refusal(f, e))
+        return ERR_IO;
     if (e == CURLE_WRITE_ERROR) {
         snprintf(f->why, FETCH_WHY_MAX, "the answer has more than %zu bytes", f->bytes_max);
         return ERR_BODY_TOO_LARGE;
@@ -313,7 +307,7 @@ enum err fetch_attempt(struct fetch *f)
         snprintf(f->why, FETCH_WHY_MAX, "stopped");
         return ERR_STOPPED;
     }
-    snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : lib.curl_easy_strerror(e));
+    snprintf(f->why, FETCH_WHY_MAX, "%.250s", error[0] ? error : libcurl.curl_easy_strerror(e));
     redact_urls(f->why);
     return ERR_IO;
 }

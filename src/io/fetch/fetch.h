@@ -1,6 +1,5 @@
-/* fetch: one request to another server, by libcurl: HTTPS, or HTTP to this very machine. Waits: for
- * a worker's thread, or a program of its own. Redirections are not followed: who is asked is who
- * was named. */
+/* fetch: one request to another server, by libcurl: HTTPS, HTTP to this very machine, or a mail. It
+ * blocks, so it is for a worker thread or a program of its own. Redirects are not followed. */
 #pragma once
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -27,8 +26,8 @@ struct fetch {
     struct span bytes; /* ... or, if its data is not NULL, posted as it is */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
-    /* If these are set, the URL is smtp(s)://[USER:PASSWORD@]HOST[:PORT], `bytes` is a mail, and the
-     * status is the last SMTP reply. Commas separate the recipients. */
+    /* If these are set, the URL is smtp(s)://[USER:PASSWORD@]HOST[:PORT], `bytes` is a mail, and
+     * the status is the last SMTP reply. Commas separate the recipients. */
     const char *mail_from, *mail_to;
     const char *method; /* an idempotent one that replaces GET or POST; may be NULL */
     /* After a temporary failure, a repeat may begin for so long after the first attempt began. It

@@ -46,6 +46,15 @@ TEST(fetch_policy_tells_temporary_failures_from_final_ones)
     }
 }
 
+TEST(fetch_policy_repeats_a_mail_only_after_a_temporary_reply)
+{
+    struct fetch f = { .mail_from = "a@example.com", .bytes = SPAN("mail"), .status = 451 };
+    EXPECT(fetch_retry_policy(&f, 0).safe);
+    f.status = 503;
+    EXPECT(!fetch_retry_policy(&f, 0).temporary);
+    EXPECT(!fetch_allows("smtp://localhost") && !fetch_allows("smtps://localhost"));
+}
+
 TEST(fetch_policy_pauses_grow_and_honour_retry_after)
 {
     struct fetch f = { .status = 503 };

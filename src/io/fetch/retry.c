@@ -1,4 +1,4 @@
-/* The retry policy of all outgoing HTTP requests. */
+/* The retry policy of all outgoing requests. */
 #include <poll.h>
 #include "base/backoff.h"
 #include "io/fetch/fetch_int.h"
@@ -15,6 +15,8 @@ enum {
 /* True if the server says that it has not acted on the request, but may do so later. */
 static bool is_declined(const struct fetch *f)
 {
+    if (f->mail_from)
+        return f->status / 100 == 4; /* RFC 5321 4.2.1 */
     return f->status == 408 || f->status == 429 || f->status == 503 ||
            (f->says_busy && f->says_busy(f));
 }
@@ -28,7 +30,7 @@ struct fetch_retry fetch_retry_policy(const struct fetch *f, int failures)
 {
     bool answered = f->outcome == FETCH_ANSWERED;
     bool not_done = f->outcome == FETCH_UNSENT || (answered && is_declined(f));
-    bool unknown = f->outcome == FETCH_CUT || (answered && f->status >= 500);
+    bool unknown = f->outcome == FETCH_CUT || (answered && f->status >= 500 && !f->mail_from);
     struct fetch_retry r = { .temporary = not_done || unknown,
                              .safe = not_done || (unknown && may_arrive_twice(f)) };
     int64_t asked_s = f->retry_after_s > 0 ? f->retry_after_s : f->status == 429;
