@@ -4,48 +4,13 @@
  * necessary. Redirects are not followed. The receiver is asked for its position at the start and
  * after each failure. If it keeps none, the position is stored in the cluster, and a cluster
  * without data sends no snapshot, because that would empty the receiver. */
-#include <openssl/hmac.h>
-#include <openssl/sha.h>
 #include "agent/sink/sink.h"
-#include "base/check.h"
 #include "base/format.h"
 #include "cli/output.h"
 #include "io/fetch/fetch.h"
+#include "link/notify/notify.h"
 
-enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20 };
-
-/* Adds the id, timestamp and signature headers. The id is a hash of the body, so a retry has the
- * same id. */
-static bool sign(struct sink_target *t, struct span body, struct fetch *f)
-{
-    uint8_t digest[SHA256_DIGEST_LENGTH];
-    struct span secret = span_text(t->password);
-    long long now_s = (long long)loop_wall_now_ms() / 1000;
-    struct buf key, text;
-    buf_open(&key, &t->heap);
-    buf_open(&text, &t->heap);
-    secret = span_from(secret, span_starts(secret, SPAN("whsec_")) ? strlen("whsec_") : 0);
-    bool good = base64_decode_standard_or_url(secret, &key) && key.len >= SECRET_MIN;
-    if (good) {
-        buf_text(&text, "msg_");
-        base64_encode(span_of(SHA256(body.data, body.len, digest), ID_BYTES), true, &text);
-        f->headers[f->n_headers++] =
-            arena_format(&t->scratch, "webhook-id: %.*s", (int)text.len, (char *)text.data);
-        f->headers[f->n_headers++] = arena_format(&t->scratch, "webhook-timestamp: %lld", now_s);
-        buf_format(&text, ".%lld.", now_s);
-        buf_span(&text, body);
-        CHECK(HMAC(EVP_sha256(), key.data, (int)key.len, text.data, text.len, digest, NULL));
-        buf_reset(&text);
-        buf_text(&text, "webhook-signature: v1,");
-        base64_encode(span_of(digest, sizeof(digest)), false, &text);
-        f->headers[f->n_headers++] = arena_text(&t->scratch, buf_all(&text));
-    }
-    buf_close(&key);
-    buf_close(&text);
-    return good || sink_set_error(&t->error, true,
-                                  "secret_file must hold at least 24 bytes in base64, as "
-                                  "\"openssl rand -base64 32\" prints them");
-}
+enum { ANSWER_MAX = 1 << 20 };
 
 static size_t message_bytes(struct sink_target *t, const struct feed_change *c)
 {
@@ -119,13 +84,16 @@ static bool post(struct sink_target *t, const char *body, struct span *answer)
     struct fetch f = { .url = t->settings->to,
                        .json = body,
                        .headers = { "Expect:" },
-                       .n_headers = 1,
+                       .n_headers = 1 + NOTIFY_SIGNATURE_HEADERS,
                        .ca_file = t->settings->ca_file,
                        .timeout_ms = t->settings->timeout_s * 1000,
                        .bytes_max = ANSWER_MAX,
                        .body = &received };
-    if (!sign(t, span_text(body), &f))
-        return false;
+    if (!notify_sign(span_text(t->password), span_text(body), loop_wall_now_ms(), &t->scratch,
+                     f.headers + 1))
+        return sink_set_error(&t->error, true,
+                              "secret_file must hold at least 24 bytes in base64, as "
+                              "\"openssl rand -base64 32\" prints them");
     buf_open(&received, &t->heap);
     enum err e = fetch_do(&f);
     *answer = arena_take(&t->scratch, &received);
