@@ -71,6 +71,7 @@ struct rest_call {
         struct flag_report *flag_report;
         struct own_environment_request *own_environment;
         struct issuer *issuer;
+        struct target_request *target;
         struct lock_request *lock;
         struct project_request *project;
         struct region_rest_request *regions;

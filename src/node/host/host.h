@@ -209,6 +209,7 @@ struct states {
     struct secrets *secrets;
     struct vault_cache *providers;
     struct sinks *sinks;
+    struct notifier *notifier;
     struct database_jobs *database_jobs;
     struct vault_state *vault;
     struct resolver *resolver;
