@@ -193,6 +193,7 @@ REST = [
     *of_rest("CLUSTER", "GET HEAD", "/v1/cluster", None, KNOWN),
     *of_rest("DOCTOR", "GET HEAD", "/v1/doctor", None, KNOWN),
     *of_rest("CLUSTER_CHANGE", "DELETE", "/v1/cluster/change", None, ROOT_ONLY),
+    *of_rest("CLUSTER_FINALIZE", "POST", "/v1/cluster/finalize", None, ROOT_ONLY),
     *of_rest("CLUSTER_TRUST", "GET HEAD", "/v1/cluster/trust", None, ANY),
     *of_rest("CLUSTER_CA", "GET HEAD", "/v1/cluster/ca", None, KNOWN),
     *of_rest("CLUSTER_CA", "POST", "/v1/cluster/ca", {}, ROOT_ONLY),

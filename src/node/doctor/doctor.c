@@ -538,6 +538,7 @@ static void respond(struct survey *s)
     c->change_pending = reconfigure_is_pending(n);
     c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);
     c->version = n->machine.level;
+    c->held = replica_version_is_held(n);
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
     c->auth_enabled = s->request.auth_enabled;

@@ -186,11 +186,19 @@ static void check_versions(struct doctor_report *r)
                        SPAN_ARG(m->facts.release), self->name, SPAN_ARG(self->facts.release))
                 ->action = "Finish the upgrade.";
     }
-    if (all_same && c->version < self->version)
+    /* The leader's --hold-level is not known here, but it shows in a version that stays behind. */
+    if (c->version < self->version && (all_same || c->held))
         doctor_add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
-                   "The cluster version is %u, although all members support %u", c->version,
-                   self->version)
-            ->action = "Restart the members without --hold-level once you need no way back.";
+                   "The cluster version is held at %u: the previous release can be put back, and "
+                   "new features are off",
+                   c->version)
+            ->action = "Once you need no way back, run: confman cluster finalize";
+    else if (c->held)
+        doctor_add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
+                   "A rolling restart is under way or has stopped, and holds the cluster version "
+                   "at %u",
+                   c->version)
+            ->action = "Finish it, or run: confman cluster finalize";
 }
 
 /* ---- alarms and space ---- */

@@ -130,6 +130,7 @@ struct doctor_cluster {
     /* True if this cluster was removed from the region table, which deletes the cluster CA. */
     bool region_removed;
     bool copy; /* the cluster was restored with --copy */
+    bool held; /* The operator keeps the cluster version from rising. */
     /* True if the cluster is on standby: it was restored or replaced, and is not acting as its
      * region (node/replication/standby.c). */
     bool standby;

@@ -196,7 +196,9 @@ struct states {
     struct config *config;
     struct draft_scheduler *scheduler;
     struct migration *migration;
-    struct audit *audit;     /* NULL if the audit log is off */
+    struct audit *audit; /* NULL if the audit log is off */
+    /* The searches that wait for members. A member without an audit log has them too. */
+    struct audit_gathering *audit_gatherings;
     struct backups *backups; /* NULL if no backups are scheduled */
     struct larges *larges;
     struct looks *looks;

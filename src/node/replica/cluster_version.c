@@ -7,18 +7,24 @@
  * - A new cluster starts at the version of the founders that are connected. One that comes later
  *   with an older release has no data to lose, and is told to upgrade.
  *
+ * The operator can hold the version, with UPGRADE_KEY or with --hold-level, so that the previous
+ * release can be put back. A new leader has applied that key before it decides.
+ *
  * A member that has applied a cluster version refuses connections from older releases
  * (peers_raise_min_version), and an older member that is already connected stops at that log
  * entry. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peer/peers.h"
+#include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
+#include "base/version.h"
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");
 _Static_assert(MACHINE_LEVEL_FLOOR <= PEER_VERSION_MIN, "every peer must know the floor");
 
 /* How long a starting member delays readiness while it waits for the cluster version to rise. It
- * may never rise: another member may stay down, or the leader may run with --hold-level. */
+ * may never rise: another member may stay down, or the version may be held. */
 enum { UPGRADE_WAIT_MS = 2000 };
 
 bool replica_supports_version(uint64_t version)
@@ -26,10 +32,57 @@ bool replica_supports_version(uint64_t version)
     return version >= MACHINE_LEVEL_FLOOR;
 }
 
+enum order { ORDER_NONE, ORDER_HOLD, ORDER_RAISE };
+
+static enum order stored_order(const struct node *n)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, SPAN(UPGRADE_KEY), 0);
+    char hold[16], raise[16];
+    if (!v)
+        return ORDER_NONE;
+    snprintf(hold, sizeof(hold), UPGRADE_HOLD, n->machine.level);
+    snprintf(raise, sizeof(raise), UPGRADE_RAISE, n->machine.level);
+    if (span_is(kv_value(v), hold))
+        return ORDER_HOLD;
+    return span_is(kv_value(v), raise) ? ORDER_RAISE : ORDER_NONE;
+}
+
 static unsigned local_max_version(const struct node *n)
 {
-    int64_t held = n->params.hold_level;
-    return held && held < MACHINE_LEVEL ? (unsigned)held : MACHINE_LEVEL;
+    enum order order = stored_order(n);
+    int64_t held = order == ORDER_HOLD ? n->machine.level : n->params.hold_level;
+    return held && held < MACHINE_LEVEL && order != ORDER_RAISE ? (unsigned)held : MACHINE_LEVEL;
+}
+
+bool replica_has_newest_version(const struct node *n)
+{
+    return n->machine.level >= MACHINE_LEVEL;
+}
+
+bool replica_version_is_held(const struct node *n)
+{
+    return stored_order(n) == ORDER_HOLD ||
+           (!replica_has_newest_version(n) && local_max_version(n) < MACHINE_LEVEL);
+}
+
+static unsigned version_of(const struct node *n, uint64_t id)
+{
+    return id == n->header.member_id ? MACHINE_LEVEL : peers_protocol_version(n, id);
+}
+
+const char *replica_name_version_obstacles(const struct node *n, struct arena *arena)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    const char *text = "";
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        unsigned version = version_of(n, m->id);
+        struct span name = m->info.name.len ? m->info.name : m->info.peer_url;
+        if (version < MACHINE_LEVEL)
+            text = arena_format(arena, "%s%smember %.*s %s", text, *text ? ", and " : "",
+                                SPAN_ARG(name),
+                                version ? "runs an earlier release" : "cannot be reached");
+    }
+    return text;
 }
 
 /* Returns the highest version that all members support, or 0 if the leader must wait for one. */
@@ -37,9 +90,7 @@ static unsigned common_version(const struct node *n)
 {
     unsigned least = local_max_version(n);
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
-        uint64_t id = n->state.replica->cluster.members[i].id;
-        unsigned version =
-            id == n->header.member_id ? MACHINE_LEVEL : peers_protocol_version(n, id);
+        unsigned version = version_of(n, n->state.replica->cluster.members[i].id);
         if (version < least && (version || !machine_is_new(&n->machine)))
             least = version;
     }
@@ -103,8 +154,11 @@ void cluster_version_try_raise(struct node *n)
      * pass for the data of a new cluster, and miss its migrations. */
     bool to_floor = !machine_supports(&n->machine, FEATURE_0_4) && !machine_is_new(&n->machine);
     r.level = to_floor ? MACHINE_LEVEL_FLOOR : (uint8_t)common_version(n);
-    if (r.level <= n->machine.level)
+    if (r.level <= n->machine.level) {
+        /* Any write may end the hold. */
+        n->state.replica->level_news = !replica_has_newest_version(n);
         return;
+    }
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
         node_schedule_immediate_loop_iteration(n);
     else

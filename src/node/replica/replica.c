@@ -321,6 +321,7 @@ static void measure(struct node *n, struct gauges *g)
     g->quotas = (double)limit_count(m->limit);
     g->corrupt = alarm_any(&m->alarms, ALARM_CORRUPT);
     g->level = m->level;
+    g->level_held = replica_version_is_held(n);
 }
 
 const struct subsystem replica_subsystem = { .name = "replica",

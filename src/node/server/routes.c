@@ -57,6 +57,7 @@ static const struct rest_handler
     on_apply       = { .start = apply_handle_rest },
     on_directories = { .start = directories_handle_rest },
     on_document    = { .start = document_handle_rest_download },
+    on_finalize    = { .start = finalize_handle_rest },
     on_figures     = { .start = time_series_handle_rest },
     on_flags       = { .start = call_send_rest_to_store, .replied = flag_usage_on_list_reply,
                        .answering = polling_clients_record_config_read },
