@@ -415,6 +415,7 @@ static const struct rule {
     { KEYS_MESH_ISSUER, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
+    { KEYS_SETTING, always, RESERVE_EMERGENCY, true }, /* Root can always raise a limit. */
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
     /* Maintenance mode gets a lower priority for reserved space than emergency writes, because any
      * service can toggle it indefinitely. At emergency priority, that could use up the space that

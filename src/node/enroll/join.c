@@ -6,6 +6,7 @@
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
 #include "node/secrets/check.h"
+#include "node/settings/settings.h"
 
 bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_version *v,
                                           struct enroll_pending_join *out)
@@ -178,7 +179,10 @@ static void write_settings(struct enroll_call *c, struct param_sharing with)
         jsonw_put_text(&c->w, "settings_dir",
                        span_of(p->managed_tls_dir, (size_t)(slash - p->managed_tls_dir)));
     jsonw_put_object(&c->w, "settings");
-    param_list_shared(p, with, write_setting, &c->w);
+    /* A member of this cluster gets the stored values from the store, and loses them when they are
+     * unset. Another region does not, so it starts with them in its file. */
+    param_list_shared(with.other_region ? p : settings_copy_local(c->node, &c->node->turn), with,
+                      write_setting, &c->w);
     jsonw_object_end(&c->w);
 }
 

@@ -86,6 +86,7 @@ const struct param *param_find(const char *name, size_t len, const char *where, 
 static void set_defaults(struct params *p)
 {
     p->n_warnings = 0;
+    memset(p->sources, FROM_DEFAULT, sizeof(p->sources));
     for (size_t i = 0; i < PARAM_COUNT; i++)
         param_set_default(p, &param_table[i]);
 }
@@ -109,6 +110,8 @@ static enum err read_environment(struct params *p, char *why)
         enum err e = value ? param_set_value(p, &param_table[i], value, name, why) : ERR_OK;
         if (e != ERR_OK)
             return e;
+        if (value)
+            p->sources[i] = FROM_VARIABLE;
     }
     return ERR_OK;
 }
@@ -190,6 +193,7 @@ static enum err set_flag(struct params *p, const struct param *row, const char *
         return param_refuse(why, "--%s is given twice, with different values; %s", row->name,
                             param_is_list(row) ? "separate them with commas" : "give it once");
     *given = true;
+    p->sources[row - param_table] = FROM_OPTION;
     return e;
 }
 
@@ -250,14 +254,14 @@ static const struct param *find_set(const struct params *p, const char *names)
     return NULL;
 }
 
-static enum err check_dependencies(const struct params *p, char *why)
+enum err param_check_related(const struct params *p, const struct param *row, char *why)
 {
     for (size_t i = 0; i < sizeof(dependencies) / sizeof(*dependencies); i++) {
         const char *needs = dependencies[i].needs;
-        const struct param *row = find_set(p, dependencies[i].names);
-        if (row && !find_set(p, needs))
+        const struct param *set = find_set(p, dependencies[i].names);
+        if (set && (!row || param_is_related(row, set)) && !find_set(p, needs))
             return param_refuse(why, "%s has no effect without %s%s; set that too, or remove %s",
-                                row->name, strchr(needs, ' ') ? "one of: " : "", needs, row->name);
+                                set->name, strchr(needs, ' ') ? "one of: " : "", needs, set->name);
     }
     return ERR_OK;
 }
@@ -282,7 +286,7 @@ enum err param_read(struct params *p, int argc, char **argv, char *why)
     }
     warn_of_unknown_variables(p);
     if (e == ERR_OK)
-        e = check_dependencies(p, why);
+        e = param_check_related(p, NULL, why);
     return e == ERR_OK ? param_check(p, why) : e;
 }
 
@@ -314,7 +318,10 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
 {
     const struct param *row = find_param(name, strlen(name));
     CHECK(row);
-    return param_set_value(p, row, value, where, why);
+    enum err e = param_set_value(p, row, value, where, why);
+    if (!param_is_default(p, row))
+        p->sources[row - param_table] = FROM_OPTION;
+    return e;
 }
 
 int64_t param_cap(struct params *p, const char *name, int64_t value)

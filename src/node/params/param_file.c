@@ -96,6 +96,7 @@ static enum err read_entry(struct settings_file *f, const struct yaml_item *mapp
         return param_refuse(f->why, "%s: %s has another value in line %zu; remove one of them",
                             f->where, row->name, *earlier_line);
     *earlier_line = line;
+    f->params->sources[row - param_table] = FROM_FILE;
     return e;
 }
 

@@ -42,6 +42,7 @@ static void print_introduction(void)
            "  confman server --data-dir /var/lib/confman --listen 127.0.0.1:2379\n\n"
            "Every option can also be set in the YAML file (data-dir: ...) or the environment\n"
            "(CONFMAN_DATA_DIR=...). Options override variables, and variables override the file.\n"
+           "A value that is stored with confman settings set overrides them all.\n"
            "Durations and sizes take units: 1h30m, 7d, 2GiB.\n");
 }
 
@@ -110,9 +111,11 @@ void param_print_markdown(void)
     printf("# Parameters\n\n"
            "Generated from `src/node/params/param.def` by `make docs`.\n"
            "For the syntax of values, see "
-           "[Settings](../operate/operations.md#change-a-setting).\n\n"
-           "| flag and YAML name | variable | default | range | unit | meaning |\n"
-           "|---|---|---|---|---|---|\n");
+           "[Settings](../operate/operations.md#change-a-setting).\n"
+           "`confman settings set` changes those marked as stored on all members, without a "
+           "restart.\n\n"
+           "| flag and YAML name | variable | default | range | unit | stored | meaning |\n"
+           "|---|---|---|---|---|---|---|\n");
     for (size_t i = 0; i < PARAM_COUNT; i++) {
         char value[DEFAULT_TEXT_MAX], name[PARAM_VARIABLE_MAX], range[64] = "";
         default_text(&param_table[i], value);
@@ -123,7 +126,8 @@ void param_print_markdown(void)
         printf("| `--%s` | `%s` | %s | %s | ", param_table[i].name, name, value, range);
         for (const char *c = param_table[i].unit; *c; c++)
             printf(*c == '|' ? "\\|" : "%c", *c);
-        printf(" | %s |\n", param_table[i].text);
+        printf(" | %s | %s |\n", param_scope_of(&param_table[i]) == PARAM_STORED ? "yes" : "",
+               param_table[i].text);
     }
 }
 

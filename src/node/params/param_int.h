@@ -1,6 +1,7 @@
-/* param_int: the table of parameters, shared by the files that read and print them. */
+/* param_int: the table of parameters, shared by the files that read, store and print them. */
 #pragma once
 #include <stddef.h>
+#include "base/arena.h"
 #include "node/params/param.h"
 
 enum param_type { PARAM_TEXT, PARAM_NUMBER, PARAM_FLAG };
@@ -19,6 +20,8 @@ extern const struct param param_table[PARAM_COUNT];
 /* Looks up a parameter by name. If the name is unknown, returns NULL and writes to `why` an error
  * that suggests the closest known name. */
 const struct param *param_find(const char *name, size_t len, const char *where, char *why);
+/* Refuses a setting related to `row` that has no effect without another. NULL checks them all. */
+enum err param_check_related(const struct params *p, const struct param *row, char *why) MUST_CHECK;
 enum { PARAM_VARIABLE_MAX = 64 };
 void param_variable_name(const struct param *row, char out[PARAM_VARIABLE_MAX]);
 void param_warn(struct params *p, const char *format, ...) __attribute__((format(printf, 2, 3)));
@@ -54,6 +57,24 @@ enum param_scope {
     PARAM_STORED,    /* should be equal on all members, and can be stored in the cluster */
 };
 enum param_scope param_scope_of(const struct param *row);
+
+/* ---- param_stored.c ---- */
+
+const char *param_source_name(enum param_source source);
+/* True if the names start with the same word. No constraint joins settings that are not related. */
+bool param_is_related(const struct param *a, const struct param *b);
+/* Returns why the cluster cannot store the setting, or NULL if it can. */
+const char *param_explain_not_stored(const struct param *row);
+/* Refuses a stored value in `p` that would send a credential of this member to another address than
+ * its `own` value does. */
+enum err param_check_address(const struct params *p, const struct param *row, const char *own,
+                             char *why) MUST_CHECK;
+/* Returns the value as it may be shown or logged. It may be `value` itself. */
+const char *param_hide_credentials(const struct param *row, const char *value, struct arena *arena);
+/* Reduces each URL in a text to its scheme and host. */
+const char *param_hide_url_details(const char *text, struct arena *arena);
+/* True if the value looks like a result of param_hide_credentials. */
+bool param_has_hidden_part(const struct param *row, const char *value);
 
 /* ---- param_file.c ---- */
 

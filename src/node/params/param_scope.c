@@ -25,7 +25,8 @@ static const char stored[] =
     "oidc-logout-url login-failures-max "
     "store-bytes-max quota-backend-bytes request-bytes-max lock-waiters-max range-streams-max "
     "subscribe-rate public-rate rate-limit-streams rate-limit-dns deliveries-max "
-    "deliveries-keep-ms vault-leases-max dead-node-timeout-s slow-request-us notify-allow ";
+    "deliveries-keep-ms vault-leases-max dead-node-timeout-s slow-request-us "
+    "notify-allow ui-url problem-delay ";
 
 /* Clients would notice if members differed in these. */
 static const char equal[] =

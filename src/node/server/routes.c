@@ -17,6 +17,7 @@
 #include "node/backup/backup.h"
 #include "node/database/database.h"
 #include "node/secrets/secrets.h"
+#include "node/settings/settings.h"
 #include "node/streams/streams.h"
 #include "node/vault/vault.h"
 
@@ -64,6 +65,7 @@ static const struct rest_handler
     on_flag_usage  = { .start = flag_usage_handle_report },
     on_openapi     = { .start = openapi_handle_rest },
     on_doctor      = { .start = doctor_handle_rest },
+    on_settings    = { .start = settings_handle_rest },
     on_enroll      = { .start = enroll_handle_rest },
     on_explain     = { .start = explain_handle_rest },
     on_timeline    = { .start = timeline_handle_rest },

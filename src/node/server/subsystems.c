@@ -38,6 +38,7 @@
 #include "node/schedule/schedule.h"
 #include "node/secrets/secrets.h"
 #include "node/call/call.h"
+#include "node/settings/settings.h"
 #include "node/sink/sink.h"
 #include "node/streams/streams.h"
 #include "node/rest/rest.h"
@@ -135,6 +136,7 @@ static const struct subsystem *const subsystems[] = {
     &merging_subsystem,
     &geo_subsystem,
     &dns_subsystem,
+    &settings_subsystem, /* Its `begin` notifies the others, so they must have begun. */
     &server_subsystem,
 };
 /* clang-format on */

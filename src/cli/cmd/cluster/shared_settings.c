@@ -1,5 +1,5 @@
 /* Gives a joining member the settings of the member that has admitted it, adapted to this machine.
- * The server decides which settings are shared (node/params/param_shared.c). */
+ * The server decides which settings are shared (node/params/param_scope.c). */
 #include "base/format.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/message.h"
