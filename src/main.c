@@ -66,6 +66,8 @@ int main(int argc, char **argv)
         return node_run(argc - 2, argv + 2);
     if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
         return node_check_settings(argc - 2, argv + 2);
+    if (argc > 1 && strcmp(argv[1], "__check-file") == 0) /* for settings check */
+        return node_check_file(argc - 2, argv + 2);
     if (argc > 3 && strcmp(argv[1], "__fetch-backup") == 0) /* for init --restore */
         return node_run_snapshot_command(argc - 1, argv + 1);
     if (argc > 7 && strcmp(argv[1], "__read-project") == 0) /* for project rollback --from */

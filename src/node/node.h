@@ -11,6 +11,9 @@ int node_run(int argc, char **argv);
 /* Reads the parameters as node_run does, and starts nothing. Returns 0, or prints the problem and
  * returns 2. */
 int node_check_settings(int argc, char **argv);
+/* The same for the file of a member that may be running. Prints one line of JSON: the problem, or
+ * the file's settings and the warnings. */
+int node_check_file(int argc, char **argv);
 
 /* `confman etcd ...`, or started by the name etcd: argv without those words. As node_run; 1 also
  * when the flags do not fit one another, as etcd has it. */

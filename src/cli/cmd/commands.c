@@ -63,6 +63,7 @@ const struct cli_command *const cli_commands[] = {
     &issuer_command,
     &quota_command, &reset_root_command, &init_command, &join_command, &join_token_command,
     &ca_command, &server_command, &cluster_command, &status_command, &doctor_command,
+    &settings_command,
     &member_command, &value_command, &region_command, &snapshot_command, &seal_command,
     &timeline_command, &audit_command, &alarm_command, &hash_command, &defrag_command,
     &sink_command, &mirror_command, &etcd_command, &completion_command, &batch_command,

@@ -1,15 +1,19 @@
-/* Runs the server's startup validation for `confman init` and `confman join`, without data or
- * sockets. If standard input describes the cluster's seal, also checks that the settings can unseal
+/* Runs the server's startup validation for `confman init`, `join` and `settings check`, without
+ * data or sockets. If standard input describes the cluster's seal, also checks that the settings can unseal
  * it. Problems are logged to standard output as JSON. */
+#include <ftw.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 #include "io/process/process.h"
 #include "io/tls/tls.h"
 #include "node/call/conn/listen.h"
+#include "node/params/param_int.h"
 #include "node/params/slog.h"
 #include "node/secrets/check.h"
 #include "node/server/server_int.h"
+#include "wire/json/json.h"
 
 /* True if the setting names a file that cannot be read yet, but should exist when the server
  * starts. That applies to files in the member's directory, and to credentials that systemd provides
@@ -125,5 +129,56 @@ bool server_dry_run_startup(struct params *p)
     bool good = n && listen_check_settings(n) && check_peers(n) && (!can_unseal || check_seal(n));
     (void)unlink(cert);
     (void)unlink(key);
+    return good;
+}
+
+/* ---- the file of a member that may be running ---- */
+
+static void print_file(const struct params *p, struct arena *arena)
+{
+    char value[PARAM_TEXT_MAX];
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_object(&w, "settings");
+    for (const struct param *row = param_table; row < param_table + PARAM_COUNT; row++) {
+        param_format_value(p, row, value);
+        if (p->sources[row - param_table] == FROM_FILE)
+            jsonw_put_string(&w, row->name, param_hide_credentials(row, value, arena));
+    }
+    jsonw_object_end(&w);
+    jsonw_put_array(&w, "warnings");
+    for (int i = 0; i < p->n_warnings; i++)
+        jsonw_text(&w, span_text(p->warnings[i]));
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    puts(arena_take_text(arena, &b));
+}
+
+static int remove_entry(const char *path, const struct stat *status, int type, struct FTW *where)
+{
+    (void)status, (void)type, (void)where;
+    return remove(path);
+}
+
+bool server_check_file(struct params *p)
+{
+    static struct params trial;
+    char why[PARAM_WHY_MAX];
+    const char *temporary = getenv("TMPDIR");
+    /* The self-signed certificates in a running member's data directory must stay as they are. */
+    trial = *p;
+    snprintf(trial.data_dir, PARAM_TEXT_MAX, "%.4000s/confman-check-XXXXXX",
+             temporary && temporary[0] ? temporary : "/tmp");
+    if (!mkdtemp(trial.data_dir))
+        return slog_failure("a temporary directory cannot be created", trial.data_dir);
+    struct node *n = server_open_subsystems(&trial);
+    bool good = n && listen_check_settings(n) && check_peers(n) &&
+                (subsystems_check_settings(n, &n->params, why) || slog_failure("settings", why));
+    (void)nftw(trial.data_dir, remove_entry, 4, FTW_DEPTH | FTW_PHYS);
+    if (good)
+        print_file(p, &n->turn);
     return good;
 }

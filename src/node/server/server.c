@@ -403,13 +403,30 @@ static bool check_tls_settings(const struct params *p, char *why)
     return true;
 }
 
+static bool read_for_check(struct params *p, int argc, char **argv, char *why)
+{
+    return param_read(p, argc, argv, why) == ERR_OK && set_log_level(p, why) &&
+           slog_open(p->log_format, "stderr", why) && check_tls_settings(p, why) &&
+           check_metrics(p, why);
+}
+
+int node_check_file(int argc, char **argv)
+{
+    static struct params params;
+    char why[PARAM_WHY_MAX], unused[SLOG_WHY_MAX];
+    bool good = read_for_check(&params, argc, argv, why);
+    slog_set_level(SLOG_ERROR);
+    CHECK(slog_open("json", "stdout", unused));
+    good = good ? server_check_file(&params) : slog_failure("settings", why);
+    fflush(stdout);
+    _exit(good ? 0 : 2);
+}
+
 int node_check_settings(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX];
-    if (param_read(&params, argc, argv, why) == ERR_OK && set_log_level(&params, why) &&
-        slog_open(params.log_format, "stderr", why) && check_tls_settings(&params, why) &&
-        check_metrics(&params, why))
+    if (read_for_check(&params, argc, argv, why))
         _exit(server_dry_run_startup(&params) ? 0 : 2); /* an unstarted node cannot be closed */
     redact_urls(why);
     fprintf(stderr, "%s\n", why);

@@ -34,3 +34,5 @@ struct node *server_open_subsystems(const struct params *p);
 /* Runs the startup checks without starting the server. Returns false if the member would fail to
  * start or unseal. The process must exit afterwards. */
 bool server_dry_run_startup(struct params *p);
+/* Like it for `confman settings check`. On success, prints the file's settings as JSON. */
+bool server_check_file(struct params *p);

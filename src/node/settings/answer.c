@@ -108,12 +108,14 @@ static void write_setting(const struct settings_survey *s, const struct param *r
     jsonw_object_end(w);
 }
 
-void settings_write_list(const struct settings_survey *s, bool all, struct jsonw *w)
+void settings_write_list(const struct settings_survey *s, bool all, struct span name,
+                         struct jsonw *w)
 {
     write_members(s, w);
     jsonw_put_array(w, "settings");
     for (const struct param *row = param_table; row < param_table + PARAM_COUNT; row++)
-        write_setting(s, row, all, w);
+        if (!name.len || span_is(name, row->name))
+            write_setting(s, row, all || name.len, w);
     jsonw_array_end(w);
 }
 

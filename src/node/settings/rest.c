@@ -185,7 +185,7 @@ static enum err read_settings(struct settings_call *c)
     if (is_history)
         settings_write_history(call->node, r->name, &call->arena, w);
     else
-        settings_write_list(&c->survey, r->all, w);
+        settings_write_list(&c->survey, r->all, r->name, w);
     respond(call, w);
     return ERR_OK;
 }

@@ -82,7 +82,8 @@ bool settings_on_peer_frame(struct node *n, uint64_t from, const struct peer_fra
 /* ---- answer.c ---- */
 
 struct jsonw;
-void settings_write_list(const struct settings_survey *s, bool all, struct jsonw *w);
+void settings_write_list(const struct settings_survey *s, bool all, struct span name,
+                         struct jsonw *w);
 /* Writes who uses the changes, after they were stored. */
 void settings_write_outcome(struct settings_survey *s, const struct jdoc *changes, struct jsonw *w);
 void settings_write_history(const struct node *n, struct span name, struct arena *arena,

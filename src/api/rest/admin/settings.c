@@ -25,9 +25,10 @@ static enum err parse_query(const struct http_request *http, struct arena *arena
                             struct rest_call *c, const char **detail)
 {
     struct span rest = http->query, all = SPAN("false");
-    if (c->route == ROUTE_SETTINGS_HISTORY)
+    bool reads = !span_is(http->method, "POST");
+    if (reads)
         query_remove_param(&rest, "name", arena, &c->settings->name);
-    else if (!span_is(http->method, "POST"))
+    if (reads && c->route == ROUTE_SETTINGS)
         query_remove_param(&rest, "all", arena, &all);
     if (rest.len)
         return http_refuse(detail, ERR_BAD_REQUEST, "this request takes no such parameter");

@@ -6,8 +6,6 @@
 #include "cli/message.h"
 #include "cli/output.h"
 
-enum { EXIT_INCOMPLETE = 4 };
-
 static void print_list(const json_t *words)
 {
     for (size_t i = 0; i < json_array_size(words); i++) {

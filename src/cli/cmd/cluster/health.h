@@ -3,6 +3,8 @@
 #include "cli/client.h"
 #include "cli/table.h"
 
+enum { EXIT_INCOMPLETE = 4 }; /* Some members or checks are missing from the result. */
+
 /* Returns the response of /v1/doctor, which the caller must json_decref. On failure, returns NULL
  * and prints no error, because etcd has no such route. */
 json_t *health_fetch_report(struct client *c);

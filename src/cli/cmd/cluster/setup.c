@@ -503,9 +503,7 @@ static int write_settings(const struct setup *s)
     return setup_write_file(s, SETTINGS_FILE ".new", arena_take(s->arena, &b));
 }
 
-/* Turns the first line of a server's JSON log into an error text: its "msg" field, followed by its
- * details. Returns NULL if the line is not JSON. */
-static const char *describe_logged_problem(const char *log, struct arena *arena)
+const char *setup_describe_logged_problem(const char *log, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
     const char *name;
@@ -535,7 +533,8 @@ int setup_validate_settings(const struct setup *s, struct span seal_config)
                                 .timeout_ms = CHECK_TIMEOUT_MS };
     buf_open(&output, &cli_heap);
     enum err e = process_run_and_capture_output(&f);
-    const char *logged = describe_logged_problem(arena_take_text(s->arena, &output), s->arena);
+    const char *logged =
+        setup_describe_logged_problem(arena_take_text(s->arena, &output), s->arena);
     if (e != ERR_OK && logged)
         return cli_error(EXIT_USAGE, "%s%s", option_given(s->o, "set") ? "--set: " : "", logged);
     const char *line = strstr(f.why, ".new:"), *problem = line ? strchr(line, ' ') : NULL;

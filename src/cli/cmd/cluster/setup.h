@@ -97,3 +97,7 @@ int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_c
 int cli_build_ca_body(const struct options *o, struct arena *arena, struct span *body);
 int cli_build_join_token_request_body(const struct options *o, struct arena *arena,
                                       struct span *body);
+
+/* Turns the first line of a server's JSON log into an error text: its "msg" field, followed by its
+ * details. Returns NULL if the line is not JSON. */
+const char *setup_describe_logged_problem(const char *log, struct arena *arena);
