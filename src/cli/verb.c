@@ -109,6 +109,8 @@ int verb_find_option(const struct cli_verb *v, const char *name)
 
 bool verb_uses_global_option(const struct cli_verb *v, const char *name)
 {
+    if (v->offline)
+        return strcmp(name, "help") == 0;
     if (strcmp(name, "dry-run") == 0)
         return v->would || verb_find_option(v, name) >= 0;
     if (strcmp(name, "project") == 0)

@@ -116,6 +116,7 @@ struct cli_verb {
     bool anonymous;
     /* The verb calls cli_prompt_confirmation itself, once it knows what it would destroy. */
     bool confirms;
+    bool offline;  /* like cli_command.offline, for one verb of a command */
     bool expert;   /* the command's help only names the verb, and omits its options */
     bool patient;  /* the request may take minutes, so the verb waits longer than --timeout */
     bool forwards; /* the verb's etcd requests are forwarded to the home region of their keys */

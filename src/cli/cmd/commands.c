@@ -289,7 +289,7 @@ static int run(const struct cli_command *c, int argc, char **argv)
     apply_sdk_variables(&o);
     warn_of_sdk_variables(&o);
     arena_open(&arena, &cli_heap);
-    if (!c->offline && !c->local) {
+    if (!c->offline && !o.verb->offline && !c->local) {
         warn_of_misspelled_variables();
         status = connection_resolve_options(&o, &arena);
     }

@@ -88,6 +88,7 @@ void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
     if (r->unwritable)
         jsonw_put_string(w, "unwritable_reason", r->unwritable);
     jsonw_put_bool_if_set(w, "local_keys_writable", r->local_keys_writable);
+    jsonw_put_number_if_set(w, "held_version", r->cluster->held ? r->cluster->version : 0);
     jsonw_put_bool_if_set(w, "copy", r->cluster->copy);
     jsonw_put_number(w, "revision", r->cluster->revision);
     jsonw_put_array(w, "members");

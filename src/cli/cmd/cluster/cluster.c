@@ -1,8 +1,9 @@
-/* `confman cluster up`: several servers on this machine, for trying out. */
+/* `confman cluster`, and its verb `up`: several servers on this machine, for trying out. */
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
 #include "cli/client.h"
+#include "cli/cmd/cluster/restart.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/message.h"
@@ -220,10 +221,46 @@ static const struct cli_option opt_data_dir = {
 static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PORT",
                                                  .text = "the client port of the first member "
                                                          "(default: 2379)" };
+static const struct cli_option opt_skip = {
+    "skip", OPTION_TEXT, "MEMBER,...", .text = "do not restart these, to go on after a failure"
+};
+static const struct cli_option opt_restart_wait = {
+    "wait", OPTION_SECONDS, "DURATION",
+    .text = "how long each member may take to be healthy again (default: 5m)"
+};
+static const struct cli_option opt_allow_downtime = {
+    "allow-downtime", OPTION_FLAG, .text = "also restart a cluster of one or two voting members"
+};
+static const struct cli_option opt_no_way_back = {
+    "no-way-back", OPTION_FLAG,
+    .text = "do not hold the cluster version, so that an upgrade raises it at once"
+};
+static const struct cli_option opt_restart_dry_run = {
+    "dry-run", OPTION_FLAG, .text = "check the members, and print the steps without taking them"
+};
+
+static void print_finalized(const json_t *answer)
+{
+    printf(jsonr_get_bool(answer, "raised") ? "The cluster version is now %lld.\n"
+                                            : "The cluster version is %lld already.\n",
+           jsonr_get_integer(answer, "level"));
+}
 
 static const struct cli_verb cluster_verbs[] = {
-    { "up", VERB_WRITES, run_cluster,
-      .text = "run a test cluster on this machine until interrupted",
+    { "restart -- COMMAND...", VERB_WRITES, cluster_run_restart,
+      .text = "run COMMAND for one member at a time, the leader last, while all are healthy. It "
+              "gets the member's {name}, {id}, {host} or {client} address. After an upgrade, the "
+              "way back stays open",
+      .options = { &opt_skip, &opt_restart_wait, &opt_allow_downtime, &opt_no_way_back,
+                   &opt_restart_dry_run } },
+    { "finalize", VERB_WRITES, .method = "POST", .path = "/v1/cluster/finalize",
+      .print = print_finalized, .patient = true,
+      .text = "end an upgrade: raise the cluster version, which turns on the new features",
+      .would = "raise the cluster version",
+      .risk = "Afterwards, no member can go back to the previous release." },
+    { "up", VERB_WRITES, run_cluster, .offline = true,
+      .text = "run a test cluster on this machine until interrupted. The client ports are "
+              "--base-port, --base-port + 2, and so on. The ports in between are the peer ports",
       .options = { &opt_nodes, &opt_regions, &opt_data_dir, &opt_base_port } },
     { 0 },
 };
@@ -231,10 +268,8 @@ static const struct cli_verb cluster_verbs[] = {
 const struct cli_command cluster_command = {
     .name = "cluster",
     .group = GROUP_OPERATIONS,
-    .summary = "run a test cluster on this machine",
-    .text = "run a test cluster on this machine until interrupted. The client ports are "
-            "--base-port, --base-port + 2, and so on. The ports in between are the peer ports",
-    .example = "confman cluster up --nodes 3 --data-dir /tmp/cluster --base-port 2379",
+    .summary = "restart or upgrade a cluster, or run a test cluster",
+    .text = "restart or upgrade a cluster without downtime, or run a test cluster on this machine",
+    .example = "confman cluster restart -- ssh {host} sudo systemctl restart confman",
     .verbs = cluster_verbs,
-    .offline = true,
 };
