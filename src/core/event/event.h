@@ -17,7 +17,7 @@ struct jsonw;
 struct txn;
 
 enum {
-    EVENT_RECORDS_MAX = 1000, /* A new record replaces the oldest. */
+    EVENT_RECORDS_MAX = 1000, /* of one kind; a new record replaces the oldest */
     EVENT_RECORD_OPS = 2,     /* the most operations that event_record adds, beside one compare */
     EVENT_DETAILS_MAX = 1000, /* bytes of a record's details and reason; the rest is cut off */
 };
@@ -47,11 +47,13 @@ struct event {
     int64_t revision, at_ms; /* The revision is 0 if it is no longer known. */
     struct span project;     /* empty if the event is only the cluster's */
     struct span environment; /* the full name; may be empty */
+    struct span name_space;  /* of a secret */
     struct span object;      /* its name, or a draft's number */
     struct span actor;       /* empty if unknown, or if the cluster acted by itself */
     struct span reason, details;
     int64_t number;  /* the object's version, or the ID of a draft or rollout; may be 0 */
     bool is_default; /* A target gets it without having asked for its kind. */
+    bool is_of_set;  /* It is of a draft or rollout, and `keys` has those that it changes. */
     /* A reader must be able to read all of `keys`. Without keys, the event is for the members of
      * its project, and for those who may read the cluster's audit log. */
     struct event_keys keys;
@@ -77,6 +79,33 @@ struct events events_of_write(const struct kv *kv, const struct kv_version *writ
                               struct arena *arena);
 struct event event_of_journal_entry(const struct journal_entry *entry);
 
+/* The next three serve the timeline, which looks at the past. Their events depend less on the
+ * present: the project need not exist, and those with which an object is shared get none.
+ *
+ * Some keys hold a log that outlives their writes: a secret's versions, and a rollout's steps.
+ * events_of_log returns those of its entries that no stored write shows. */
+struct events events_of_past_write(const struct kv *kv, const struct kv_version *write,
+                                   struct arena *arena);
+struct events events_of_log(const struct kv *kv, struct span key, struct arena *arena);
+/* Returns an event for each entry of the log in this version, with only its time and names. */
+struct events events_outline_log(const struct kv *kv, const struct kv_version *v,
+                                 struct arena *arena);
+/* Returns the oldest write of the key that is still stored, or NULL. */
+const struct kv_version *event_oldest_write(const struct kv *kv, struct span key);
+/* If the key is that of one object, such as a config, sets *out to the outline of its creation: the
+ * kind and the names. It reads nothing. */
+bool event_subject_of_key(struct span key, struct event *out);
+/* True if the write's events need a large draft to be parsed. */
+bool event_is_costly(const struct kv *kv, const struct kv_version *write, struct arena *arena);
+/* Returns the draft whose state this key holds, or 0. */
+int64_t event_draft_of_state_key(struct span key);
+
+struct secret;
+/* True if this write of a secret certainly added a version, rather than only changing a setting or
+ * deleting a version. It needs no earlier write. Also decodes the written record into *record. */
+bool event_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
+                                 struct secret *record);
+
 /* Adds to `t` the record of a fact that no other key shows. It stores the kind, project,
  * environment, object, actor, reason, details and keys of `e`; the time is that of the transaction.
  * `name` identifies the fact among those of its kind. If it is recorded already, this adds nothing
@@ -88,13 +117,14 @@ bool event_record(struct txn *t, const struct kv *kv, const struct event *e, str
 struct event_reader {
     /* True if the reader may read [key, end), or the key alone if `end` is empty. */
     bool (*may_read)(const void *context, struct span key, struct span end);
+    bool (*is_member)(const void *context, struct span project);
     const void *context;
-    struct span member_of; /* a project of which the reader is a member; may be empty */
 };
 /* Returns false if the reader may not see the event. Otherwise it removes from *e what the reader
  * may not see, such as a client's error text. A NULL reader may see everything. */
 bool event_show(struct event *e, const struct event_reader *reader, struct arena *arena);
-/* The same for a target of this project, which gets the project's own events as a viewer sees them.
+/* The same for a target of this project, which gets the project's own events as a viewer sees them,
+ * and its rotations, of which its owners must hear.
  * An empty project means a target of the cluster, which gets all events, but no client's error. */
 bool event_show_to_project(struct event *e, const struct kv *kv, struct span project,
                            struct arena *arena);
@@ -107,14 +137,16 @@ struct span event_type(enum event_kind kind, struct arena *arena);
 bool event_list_has(struct span list, enum event_kind kind);
 /* True if each item of the list names a kind. */
 bool event_list_is_valid(struct span list);
+/* Returns the first row that has the same name in its column "kind". */
+enum event_kind event_first_of_kind(enum event_kind kind);
 /* Returns "config, flag, ...", for an error message. */
 const char *event_kind_names(struct arena *arena);
 
 /* Returns plain text without a final full stop, such as "Draft 12 by ann waits for review in
  * prod: shop/limit". It lacks the reason. Users' text in it is not escaped. */
 struct span event_sentence(const struct event *e, struct arena *arena);
-/* Returns the event's place in the web UI, such as "#/drafts/12". It is escaped for a URL. */
+/* Returns the event's place in the web UI, such as "#/drafts?id=12". It is escaped for a URL. */
 struct span event_page(const struct event *e, struct arena *arena);
-/* Writes into an open object: type, kind, action, time, revision, project, environment, name, by,
- * reason, about, sentence and page. Empty fields are left out. */
+/* Writes into an open object: type, kind, action, time, revision, project, environment,
+ * namespace, name, by, reason, about, sentence and page. Empty fields are left out. */
 void event_write_json(struct jsonw *w, const struct event *e, struct arena *arena);

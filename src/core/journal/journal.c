@@ -19,7 +19,7 @@ struct journal {
 static const struct {
     const char *kind, *action;
 } names[] = {
-#define JOURNAL(number, NAME, kind, action, sentence) [number] = { kind, action },
+#define JOURNAL(number, NAME, kind, action, page, sentence) [number] = { kind, action },
 #include "core/journal/journal.def"
 #undef JOURNAL
 };

@@ -20,7 +20,7 @@ enum {
 };
 
 enum journal_what {
-#define JOURNAL(number, NAME, kind, action, sentence) JOURNAL_##NAME = number,
+#define JOURNAL(number, NAME, kind, action, page, sentence) JOURNAL_##NAME = number,
 #include "core/journal/journal.def"
 #undef JOURNAL
     JOURNAL_WHAT_END
