@@ -60,13 +60,18 @@ static int compare_clients(const void *key, const struct tree_node *node)
 
 static const struct tree_type by_name = { .compare = compare_clients };
 
+void delivery_set_limits(struct delivery_table *t, size_t clients_max, int64_t keep_ms)
+{
+    CHECK(clients_max > 0 && keep_ms >= 0);
+    t->clients_max = clients_max;
+    t->keep_ms = keep_ms;
+}
+
 struct delivery_table *delivery_open(struct alloc *alloc, size_t clients_max, int64_t keep_ms)
 {
     struct delivery_table *t = mem_zero(alloc, sizeof(*t));
-    CHECK(clients_max > 0 && keep_ms >= 0);
     t->alloc = alloc;
-    t->clients_max = clients_max;
-    t->keep_ms = keep_ms;
+    delivery_set_limits(t, clients_max, keep_ms);
     t->clients.type = &by_name;
     t->gone_last = &t->gone_first;
     map_open(&t->scopes, alloc);
@@ -215,7 +220,7 @@ static void drop_client(struct delivery_table *t, struct delivery_client *c)
 static struct delivery_client *make_client(struct delivery_table *t,
                                            const struct delivery_client *key)
 {
-    if (t->n_clients >= t->clients_max && t->gone_first)
+    while (t->n_clients >= t->clients_max && t->gone_first)
         drop_client(t, t->gone_first);
     if (t->n_clients >= t->clients_max) {
         t->refused++;

@@ -84,6 +84,8 @@ struct delivery_scope {
 
 /* clients_max: entries; keep_ms: how long one stays whose client is gone. */
 struct delivery_table *delivery_open(struct alloc *alloc, size_t clients_max, int64_t keep_ms);
+/* Connected clients stay, even if they are more than the new limit. */
+void delivery_set_limits(struct delivery_table *t, size_t clients_max, int64_t keep_ms);
 void delivery_close(struct delivery_table *t); /* when nobody holds a scope any more */
 void delivery_reset(struct delivery_table *t); /* forgets every client: all have gone before */
 

@@ -93,13 +93,18 @@ static bool parse_url(struct bucket *b, const char *url)
     return parse_query(b, u.query) && find_base(b);
 }
 
-/* The caller must call close_bucket, also after a failure. */
-static bool open_bucket(struct bucket *b, const struct s3 *s)
+static void init_bucket(struct bucket *b, const struct s3 *s)
 {
     *b = (struct bucket){ .kms = { .stop = s->stop } };
     kms_open_call(&b->call, &b->kms);
     b->call.is_backup = true;
     buf_open(&b->response, &b->call.heap);
+}
+
+/* The caller must call close_bucket, also after a failure. */
+static bool open_bucket(struct bucket *b, const struct s3 *s)
+{
+    init_bucket(b, s);
     return fetch_load() ? kms_fail(&b->call, "%s", fetch_load()) : parse_url(b, s->url);
 }
 
@@ -206,8 +211,8 @@ static const char *response_field(struct bucket *b, const char *name)
 bool s3_validate(struct s3 *s)
 {
     struct bucket b;
-    bool good = open_bucket(&b, s);
-    return close_bucket(&b, s, good);
+    init_bucket(&b, s);
+    return close_bucket(&b, s, parse_url(&b, s->url));
 }
 
 bool s3_delete(struct s3 *s, const char *name)

@@ -21,7 +21,7 @@ typedef void s3_visitor(void *context, const char *name, uint64_t size_bytes);
 typedef bool s3_filter(void *context, const char *name);
 
 bool s3_is_url(const char *text);
-/* Checks the URL, without sending a request. */
+/* Checks the URL, without sending a request or loading libcurl. */
 bool s3_validate(struct s3 *s);
 /* Visits the objects whose names begin with `start`, but not those in subfolders. */
 bool s3_list(struct s3 *s, const char *start, s3_visitor *visit, void *context);

@@ -23,8 +23,9 @@ struct peer_frame;
 struct audit {
     struct job job;
     struct node *node;
-    /* They are the same unless --audit-required is set, where no write may wait for a search. */
-    struct worker *worker, *searcher;
+    /* `searcher` is `worker`, so that a search sees all earlier lines. With --audit-required it is
+     * `search_pool`, because then no write may wait for a search. */
+    struct worker *worker, *searcher, *search_pool;
     int64_t waited_ms; /* how long audit_flush has blocked the event loop in this iteration */
     struct buf lines;  /* Log lines not yet handed to the writer thread; owned by the event loop. */
     /* Log lines being written; owned by the writer thread while `busy` is set. */
@@ -35,7 +36,7 @@ struct audit {
     struct outlet outlet;
     struct file *file; /* owned by the worker; NULL if it must be opened */
     uint64_t size;
-    uint64_t bytes_max;
+    uint64_t bytes_max; /* These two settings are copied for the worker while it has no job. */
     int files;
     enum err err;
     /* Rate-limits the log lines about unauthenticated callers. `nobody_lines` counts them in the

@@ -132,11 +132,20 @@ void audit_reopen_file(struct node *n)
         n->state.audit->reopen_wanted = true;
 }
 
+static void follow_settings(struct audit *a)
+{
+    const struct params *p = &a->node->params;
+    a->bytes_max = (uint64_t)p->audit_log_bytes;
+    a->files = (int)p->audit_log_files;
+    a->searcher = p->audit_required ? a->search_pool : a->worker;
+}
+
 static void submit_lines(struct node *n)
 {
     struct audit *a = n->state.audit;
     if (!a || a->busy)
         return;
+    follow_settings(a);
     if (a->reopen_wanted) {
         a->reopen_wanted = false;
         a->busy = a->reopening = true;
@@ -152,7 +161,8 @@ static void submit_lines(struct node *n)
     }
     if (a->writing.len && loop_now_ms(n->loop) >= a->retry_ms) {
         a->busy = true;
-        a->is_searched = a->searches && a->searcher != a->worker;
+        a->is_searched =
+            (a->searches && a->searcher != a->worker) || thread_count_jobs(a->search_pool);
         a->job = (struct job){ .run = run_job, .done = done };
         thread_submit(a->worker, &a->job);
     }
@@ -181,18 +191,25 @@ static bool on_iteration(struct node *n)
     return false;
 }
 
+static bool check_settings(struct node *n, const struct params *p, char *why)
+{
+    (void)n;
+    return !p->audit_required || p->audit_log[0] ||
+           param_reject(why, "--audit-required needs --audit-log, and no audit log is set");
+}
+
 static bool audit_open(struct node *n)
 {
+    char why[PARAM_WHY_MAX];
+    if (!check_settings(n, &n->params, why))
+        return slog_failure("the audit log cannot be opened", why);
     if (!n->params.audit_log[0])
-        return !n->params.audit_required ||
-               slog_failure("--audit-required needs --audit-log", "no audit log is set");
+        return true;
     struct audit *a = mem_zero(&n->alloc, sizeof(*a));
     a->node = n;
     a->pending_end = &a->pending;
     a->slow_timer = (struct loop_timer){ .callback = audit_log_slow_writes, .context = a };
     snprintf(a->path, sizeof(a->path), "%s", n->params.audit_log);
-    a->bytes_max = (uint64_t)n->params.audit_log_bytes;
-    a->files = (int)n->params.audit_log_files;
     buf_open(&a->lines, &n->alloc);
     buf_open(&a->writing, &n->alloc);
     a->streams = outlet_init(&a->outlet, a->path);
@@ -205,9 +222,9 @@ static bool audit_open(struct node *n)
     }
     /* Not background priority: mq-deadline lets such I/O wait up to 10 s, which is too long for
      * audit lines. */
-    a->searcher = a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
-    if (n->params.audit_required)
-        a->searcher = thread_pool_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL, 1);
+    a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
+    a->search_pool = thread_pool_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL, 1);
+    follow_settings(a);
     n->state.audit = a;
     return true;
 }
@@ -227,9 +244,8 @@ static void audit_close(struct node *n)
     buf_reset(&a->lines);
     submit_lines(n);
     thread_drain(a->worker);
-    thread_drain(a->searcher);
-    if (a->searcher != a->worker)
-        thread_close(a->searcher);
+    thread_drain(a->search_pool);
+    thread_close(a->search_pool);
     thread_close(a->worker);
     if (a->writing.len)
         slog(SLOG_ERROR, "stopping with unwritten audit records", "records=%zu",
@@ -247,6 +263,7 @@ const struct subsystem audit_subsystem = {
     .name = "audit",
     .begin = audit_open,
     .close = audit_close,
+    .check_settings = check_settings,
     .runs_while_loading = true,
     .measure = measure,
     .iteration = on_iteration,

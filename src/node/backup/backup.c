@@ -14,6 +14,7 @@
 #include "api/http/http.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "io/fetch/fetch.h"
 #include "io/file/file.h"
 #include "node/backup/folder.h"
 #include "node/backup/upload.h"
@@ -26,6 +27,7 @@
 #include "node/secrets/secrets.h"
 
 enum {
+    DESTINATIONS = 3,
     BACKUP_SCAN_S = 60, /* maximum time between folder scans; also the retry delay */
     /* Disk space that backups leave free for the log, in addition to the space for a checkpoint. */
     BACKUP_LEAVES_BYTES = 2 * LOG_SEGMENT_BYTES,
@@ -61,11 +63,16 @@ struct schedule {
 };
 
 struct backups {
-    struct schedule schedules[3];
+    struct schedule schedules[DESTINATIONS];
     size_t n;
     struct schedule *awaits_checkpoint; /* one at a time; may be NULL */
     struct call_request *request;       /* waits for its uploads; may be NULL */
     atomic_bool folder_is_remote;
+    /* The schedule of backup-url comes last, and `n` counts it only while `url` is set. Its thread
+     * reads `url`, so a new one has to wait for the end of the running attempt. */
+    struct schedule *bucket; /* NULL until there has been a URL */
+    char url[PARAM_TEXT_MAX];
+    bool url_is_outdated;
 };
 
 static bool uploads(const struct params *p)
@@ -87,6 +94,8 @@ static void finish_attempt(struct schedule *b)
     CHECK(b->busy && !b->barrier);
     b->busy = false;
     cipher_wipe(b->upload.envelope.key, sizeof(b->upload.envelope.key));
+    if (b->folder.cancelled)
+        return; /* It was for the previous backup-url. */
     b->failed = b->err != ERR_OK;
     b->skipped = b->err == ERR_DISK_FULL;
     if (!b->failed)
@@ -213,7 +222,8 @@ static void on_checkpoint(struct node *n, struct storage_source *source)
 {
     struct schedule *b = n->state.backups->awaits_checkpoint;
     n->state.backups->awaits_checkpoint = NULL;
-    if (source && b->worker && !n->state.stopping && !(encrypts(b) && seal_has_changed(b))) {
+    if (source && !b->folder.cancelled && !n->state.stopping &&
+        !(encrypts(b) && seal_has_changed(b))) {
         b->source = *source;
         submit(b, b->folder.dir ? write_run : upload_run, b->folder.dir ? write_done : upload_done);
         return;
@@ -286,9 +296,43 @@ static void begin_when_current(struct schedule *b)
     }
 }
 
+static struct schedule *add_schedule(struct node *n, const char *setting)
+{
+    struct schedule *b = &n->state.backups->schedules[n->state.backups->n++];
+    b->node = n;
+    b->setting = setting;
+    b->folder.data_dir = b->upload.data_dir = n->params.data_dir;
+    b->folder.cluster = n->header.cluster_id;
+    b->upload.cancelled = &b->folder.cancelled;
+    b->upload.why = b->folder.why;
+    buf_open(&b->header, &n->alloc);
+    b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
+    return b;
+}
+
+/* Nothing that was known about the previous bucket holds for the new one. */
+static void follow_url(struct node *n)
+{
+    struct backups *all = n->state.backups;
+    if (all->bucket && all->bucket->busy)
+        return;
+    struct schedule *b = all->bucket = all->bucket ? all->bucket : add_schedule(n, "backup-url");
+    b->upload.url = memcpy(all->url, n->params.backup_url, sizeof(all->url));
+    all->url_is_outdated = false;
+    all->n = (size_t)(b - all->schedules) + (all->url[0] != 0);
+    b->folder.cancelled = b->failed = b->skipped = b->was_blocked = b->serves_request = false;
+    b->look_ms = b->newest_s = 0;
+    b->outdated = false;
+    b->requested = all->request != NULL;
+    if (all->request)
+        call_resume(all->request);
+}
+
 static bool on_iteration(struct node *n)
 {
     struct backups *all = n->state.backups;
+    if (all && all->url_is_outdated && !n->state.stopping)
+        follow_url(n);
     for (size_t i = 0; all && i < all->n && !n->state.stopping; i++)
         if (all->schedules[i].barrier)
             begin_when_current(&all->schedules[i]);
@@ -407,7 +451,7 @@ static void run_upload(struct call_request *request)
 {
     struct backups *all = request->call->node->state.backups;
     const struct schedule *failed = NULL;
-    bool waits = false;
+    bool waits = all && all->url_is_outdated;
     if (!all || !uploads(&request->call->node->params)) {
         refuse_upload(request, !node_is_copy(request->call->node)
                                    ? "this member has neither backup-url nor backup-command"
@@ -520,27 +564,35 @@ bool backups_leave_member(const struct node *n)
 
 /* ---- lifecycle ---- */
 
-static bool check_settings(struct node *n)
+static bool check_settings(struct node *n, const struct params *p, char *why)
 {
-    const struct params *p = &n->params;
     struct s3 s = { .url = p->backup_url };
-    if (p->backup_url[0] && !s3_validate(&s))
-        return slog_failure("backup-url cannot be used", s.why);
-    return true;
+    (void)n;
+    return !p->backup_url[0] || s3_validate(&s) ||
+           param_reject(why, "backup-url cannot be used: %s", s.why);
 }
 
-static struct schedule *add_schedule(struct node *n, const char *setting)
+static bool open_backups(struct node *n)
 {
-    struct schedule *b = &n->state.backups->schedules[n->state.backups->n++];
-    b->node = n;
-    b->setting = setting;
-    b->folder.data_dir = b->upload.data_dir = n->params.data_dir;
-    b->folder.cluster = n->header.cluster_id;
-    b->upload.cancelled = &b->folder.cancelled;
-    b->upload.why = b->folder.why;
-    buf_open(&b->header, &n->alloc);
-    b->worker = thread_open(&n->alloc, n->loop, "confman-backup", THREAD_BACKGROUND);
-    return b;
+    char why[PARAM_WHY_MAX];
+    const char *error = n->params.backup_url[0] ? fetch_load() : NULL;
+    return (!error && check_settings(n, &n->params, why)) ||
+           slog_failure("backups cannot be set up", error ? error : why);
+}
+
+static void on_settings_changed(struct node *n, const struct params *before)
+{
+    struct backups *all = n->state.backups;
+    if (!all)
+        return;
+    for (size_t i = 0; i < all->n && before->backup_interval_s != n->params.backup_interval_s; i++)
+        all->schedules[i].look_ms = 0;
+    if (strcmp(before->backup_url, n->params.backup_url) == 0)
+        return;
+    all->url_is_outdated = true;
+    if (all->bucket)
+        all->bucket->folder.cancelled = true;
+    node_schedule_immediate_loop_iteration(n);
 }
 
 static void probe_run(struct job *job)
@@ -552,7 +604,7 @@ static void probe_run(struct job *job)
 static bool start_backups(struct node *n)
 {
     const struct params *p = &n->params;
-    if ((!p->backup_dir[0] && !uploads(p)) || node_is_copy(n))
+    if (node_is_copy(n))
         return true;
     if (p->backup_command[0] && access(p->backup_command, X_OK) != 0)
         return slog_failure("backup-command must be the path of a program, without arguments",
@@ -565,17 +617,17 @@ static bool start_backups(struct node *n)
         b->began_ms = loop_now_ms(n->loop);
         submit(b, probe_run, upkeep_done);
     }
-    if (p->backup_url[0])
-        add_schedule(n, "backup-url")->upload.url = p->backup_url;
     if (p->backup_command[0])
         add_schedule(n, "backup-command")->upload.command = p->backup_command;
+    if (p->backup_url[0])
+        follow_url(n);
     return true;
 }
 
 static void end_backups(struct node *n)
 {
     struct backups *all = n->state.backups;
-    for (size_t i = 0; all && i < all->n; i++) {
+    for (size_t i = 0; all && i < DESTINATIONS; i++) {
         struct schedule *b = &all->schedules[i];
         b->folder.cancelled = true;
         if (b->worker)
@@ -588,7 +640,7 @@ static void end_backups(struct node *n)
 static void close_backups(struct node *n)
 {
     struct backups *all = n->state.backups;
-    for (size_t i = 0; all && i < all->n; i++)
+    for (size_t i = 0; all && i < DESTINATIONS && all->schedules[i].node; i++)
         buf_close(&all->schedules[i].header);
     if (all)
         mem_free(&n->alloc, all, sizeof(*all));
@@ -596,7 +648,9 @@ static void close_backups(struct node *n)
 }
 
 const struct subsystem backups_subsystem = { .name = "backups",
-                                             .open = check_settings,
+                                             .open = open_backups,
+                                             .check_settings = check_settings,
+                                             .settings = on_settings_changed,
                                              .begin = start_backups,
                                              .end = end_backups,
                                              .close = close_backups,

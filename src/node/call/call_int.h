@@ -134,7 +134,6 @@ struct serve {
      * Authentication must then not be disabled. */
     bool auth_needed;
     size_t body_bytes_max; /* request body limit, except for imports */
-    char body_limit[200];  /* error text that states the body size limit */
     struct ws_limits ws_limits, gate_ws_limits;
     /* The bytes of changes that this loop iteration has queued for watches and for
      * subscriptions. */

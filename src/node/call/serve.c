@@ -74,6 +74,12 @@ static void calls_tick(struct node *n)
     slow_log_report_omitted(n);
 }
 
+static void calls_on_settings_changed(struct node *n, const struct params *before)
+{
+    login_end_streams_of_old_issuer(n, before, n->state.serve->calls.items,
+                                    n->state.serve->calls.n);
+}
+
 static void calls_measure(struct node *n, struct gauges *g)
 {
     g->calls = (double)n->state.serve->calls.n;
@@ -83,6 +89,7 @@ static void calls_measure(struct node *n, struct gauges *g)
 
 const struct subsystem calls_subsystem = { .name = "calls",
                                            .dropped = calls_dropped,
+                                           .settings = calls_on_settings_changed,
                                            .runs_while_loading = true,
                                            .reauthorize = call_reauthorize_suspended_requests,
                                            .step = calls_step,
@@ -104,19 +111,28 @@ static int64_t queue_memory_limit(const struct params *p)
                               : sysconf(_SC_PHYS_PAGES) / 8 * sysconf(_SC_PAGESIZE);
 }
 
+static void set_request_limits(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    size_t message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES;
+    /* The limit for HTTP bodies must fit a request to etcd's JSON API: the largest gRPC message in
+     * base64, plus the JSON around it. */
+    s->body_bytes_max = message_bytes_max / 3 * 4 + GATE_EXTRA_BYTES;
+    s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
+    net_set_request_limits(s->net, s->body_bytes_max, message_bytes_max);
+}
+
+static void connections_on_settings_changed(struct node *n, const struct params *before)
+{
+    (void)before;
+    set_request_limits(n);
+}
+
 static void open_limits(struct node *n)
 {
     const struct params *p = &n->params;
     struct serve *s = n->state.serve;
-    /* The limit for HTTP bodies must fit a request to etcd's JSON API: the largest gRPC message in
-     * base64, plus the JSON around it. */
-    s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
-    snprintf(s->body_limit, sizeof(s->body_limit),
-             "a request may have at most %lld bytes (request-bytes-max plus overhead), and an "
-             "imported file %d MiB",
-             (long long)p->request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
     s->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
-    s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
     s->answer_bytes_max = (size_t)response_memory_limit(p);
     s->queue_bytes_max = (size_t)queue_memory_limit(p);
     conn_compute_max_connections(n);
@@ -131,14 +147,10 @@ static void open_net(struct node *n)
         .pool = &n->mem.pool.alloc,
         .params = &n->params,
         .events = &conn_events,
-        .http1 = { .head_bytes_max = REQUEST_HEAD_BYTES_MAX,
-                   .headers_max = REQUEST_HEADERS_MAX,
-                   .body_bytes_max = s->body_bytes_max },
+        .http1 = { .head_bytes_max = REQUEST_HEAD_BYTES_MAX, .headers_max = REQUEST_HEADERS_MAX },
         .large = { .takes = rest_takes_large_body,
                    .body_bytes_max = REST_LARGE_BYTES_MAX,
                    .used_max = s->queue_bytes_max },
-        .message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES,
-        .body_limit = s->body_limit,
         .find_error_encoder = call_find_error_encoder,
         .context = n,
     };
@@ -158,6 +170,7 @@ static bool connections_open(struct node *n)
     map_open(&s->answer_shares.bytes, &n->alloc);
     open_limits(n);
     open_net(n);
+    set_request_limits(n);
     return listen_open_tls(n);
 }
 
@@ -234,6 +247,7 @@ const struct subsystem connections_subsystem = { .name = "connections",
                                                  .begin = listen_open,
                                                  .end = connections_end,
                                                  .close = connections_close,
+                                                 .settings = connections_on_settings_changed,
                                                  .runs_while_loading = true,
                                                  .iteration = connections_run,
                                                  .recall = connections_recall,

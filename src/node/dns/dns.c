@@ -61,7 +61,7 @@ size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *cl
     bool has_state = cluster_can_serve_reads(n);
     bool checks_permissions = has_state && auth_enabled(n->machine.auth);
     struct dns_zone_view view = {
-        .settings = d->settings,
+        .settings = dns_current_settings(n),
         .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
         .catalog = has_state ? registry_get_catalog_if_ready(n) : NULL,
         .regions = registry_remote_catalogs(n),
@@ -87,7 +87,7 @@ size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *cl
         if (dns_forward_to_recursors(d, client, message, out, &outcome.forward))
             return 0;
         n->metrics.dns_forward_failures++;
-        len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, out, out_size,
+        len = dns_zone_merge_recursor_reply(&view.settings, message, SPAN_NONE, udp, out, out_size,
                                             &outcome);
     }
     dns_server_record_response_metrics(d, &outcome);
@@ -159,10 +159,6 @@ static bool open(struct node *n)
     if (!dns_forward_parse_recursors(d, p->dns_recursors))
         return slog_failure("dns-recursors", "give at most 8 IP addresses, such as "
                                              "10.0.0.2,10.0.0.3:5353,[fd00::2]:53");
-    d->settings = (struct dns_zone_settings){ .answer_limit = (uint32_t)p->dns_answer_limit,
-                                              .service_ttl_s = (uint32_t)p->dns_service_ttl,
-                                              .node_ttl_s = (uint32_t)p->dns_node_ttl,
-                                              .only_passing = p->dns_only_passing };
     d->zone = dns_zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
     return d->zone ? true : slog_failure("dns-domains", reason);
 }

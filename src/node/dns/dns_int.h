@@ -53,10 +53,17 @@ struct dns_client {
     size_t index;
 };
 
+static inline struct dns_zone_settings dns_current_settings(const struct node *n)
+{
+    return (struct dns_zone_settings){ .answer_limit = (uint32_t)n->params.dns_answer_limit,
+                                       .service_ttl_s = (uint32_t)n->params.dns_service_ttl,
+                                       .node_ttl_s = (uint32_t)n->params.dns_node_ttl,
+                                       .only_passing = n->params.dns_only_passing };
+}
+
 struct dns_server {
     struct node *node;
     struct dns_zone *zone;
-    struct dns_zone_settings settings;
     struct networks allowed, recursion_allowed;
     struct tcp_address recursors[DNS_RECURSORS_MAX];
     size_t n_recursors;

@@ -80,7 +80,8 @@ static void respond(struct dns_server *d, const struct dns_waiter *w, struct spa
     struct dns_zone_outcome outcome = { .forward = w->forward };
     uint8_t *buffer = d->buffer + 2;
     memcpy(buffer, w->bytes + w->query_len, w->forward.len);
-    size_t len = dns_zone_merge_recursor_reply(&d->settings, span_of(w->bytes, w->query_len), reply,
+    struct dns_zone_settings settings = dns_current_settings(d->node);
+    size_t len = dns_zone_merge_recursor_reply(&settings, span_of(w->bytes, w->query_len), reply,
                                                w->udp != NULL, buffer,
                                                w->udp ? UDP_OUT_BYTES : DNS_TCP_BYTES, &outcome);
     dns_server_record_response_metrics(d, &outcome);

@@ -49,17 +49,35 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     return heartbeat_on_peer_frame(n, from, f) || probers_receive_results_from_peer(n, from, f);
 }
 
+static bool parse_probe_allow(const struct params *p, struct networks *out, char *why)
+{
+    char reason[NETWORKS_WHY_MAX];
+    return networks_parse_cidr_list(p->probe_allow, out, reason) ||
+           param_reject(why, "probe-allow: %s", reason);
+}
+
+static bool check_settings(struct node *n, const struct params *p, char *why)
+{
+    return parse_probe_allow(p, ARENA_NEW(&n->turn, struct networks), why);
+}
+
+static void on_settings_changed(struct node *n, const struct params *before)
+{
+    char why[PARAM_WHY_MAX];
+    bool valid = parse_probe_allow(&n->params, &n->state.health->probed, why);
+    (void)before;
+    CHECK(valid);
+}
+
 static bool open(struct node *n)
 {
     struct health_checks *d = n->state.health = mem_zero(&n->alloc, sizeof(*d));
-    char why[NETWORKS_WHY_MAX];
+    char why[PARAM_WHY_MAX];
     d->catalog = registry_mutable_catalog(n);
     heartbeat_init_ttl_tracking(n);
     probers_open(n);
-    if (networks_parse_cidr_list(n->params.probe_allow, &d->probed, why))
-        return true;
-    slog(SLOG_ERROR, "probe-allow", "error=%s", slog_quote(why));
-    return false;
+    return parse_probe_allow(&n->params, &d->probed, why) ||
+           slog_failure("health checks cannot be set up", why);
 }
 
 static bool begin(struct node *n)
@@ -82,6 +100,8 @@ const struct subsystem health_subsystem = { .name = "health",
                                             .begin = begin,
                                             .end = probe_cancel_all,
                                             .close = close,
+                                            .check_settings = check_settings,
+                                            .settings = on_settings_changed,
                                             .installed = heartbeat_restart_ttl_tracking,
                                             .iteration = turn,
                                             .tick = tick,

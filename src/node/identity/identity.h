@@ -20,6 +20,7 @@
 #include "wire/http/http.h"
 
 struct node;
+struct params;
 struct call;
 struct http_answer;
 struct login; /* a password check or hash in progress */
@@ -149,8 +150,9 @@ struct caller {
     bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
     /* Index of the OIDC issuer in identity.issuers; 0 is --oidc-issuer. */
     uint8_t issuer;
-    bool has_waited; /* has already waited once for the issuer's keys */
-    bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
+    bool has_waited;       /* has already waited once for the issuer's keys */
+    bool exchanged;        /* authenticated by an OIDC code exchange, not by a header */
+    uint32_t client_epoch; /* under which a login got its tokens; see struct oidc */
     /* The OIDC token was obtained by a login flow, rather than presented in the request. */
     bool by_login;
     bool wants_session; /* The login is a person's, and lasts a working day. */
@@ -223,6 +225,10 @@ bool login_stream_credential_ended(struct call *call, struct span user);
 /* Ends the streams and waiting requests that have lost their credential. Must be called on every
  * tick, with all open calls. */
 void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count);
+/* If the settings that judge the tokens of oidc-issuer have changed, ends the streams of such
+ * tokens as unavailable, so that their clients present them again. */
+void login_end_streams_of_old_issuer(struct node *n, const struct params *before,
+                                     struct call *const *calls, size_t count);
 /* An HTTP request can be refused before it has been authenticated. This function then tries to
  * identify its user, for the audit log. It never waits, so it skips the credentials whose check may
  * have to wait: passwords and OIDC tokens. */

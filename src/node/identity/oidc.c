@@ -125,6 +125,7 @@ struct oidc_proof {
     struct oidc_claims claims; /* only the times, the groups and the results of the rules */
     struct auth_goal goal;
     unsigned updates;
+    int64_t revision; /* of the issuer's settings */
 };
 
 /* True if the user exists and has no role that the goal revokes. */
@@ -168,6 +169,10 @@ static enum err update_roles(struct call *call, enum err last)
 static void on_user_reconciled(struct call *call, enum err e)
 {
     struct caller *c = &call->caller;
+    if (c->proof->revision != oidc_get_caller_issuer(call)->revision) {
+        login_retry_authentication(call);
+        return;
+    }
     c->err = update_roles(call, e);
     c->waits = c->reach != NULL;
     if (!c->waits)
@@ -224,6 +229,7 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
                     .there = copy_rule_results(call, c->there),
                     .from_userinfo = copy_rule_results(call, c->from_userinfo) },
         .goal.user = oidc_user_name(oidc_get_caller_issuer(call), c, &call->arena),
+        .revision = oidc_get_caller_issuer(call)->revision,
     };
     int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
     caller->session_ms =

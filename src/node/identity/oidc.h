@@ -22,6 +22,7 @@ struct call;
 struct node;
 struct oidc;
 struct oidc_code;
+struct params;
 
 #define OIDC_USER_PREFIX "oidc:"
 
@@ -51,6 +52,12 @@ enum {
 bool oidc_open(struct node *n, char *why);
 void oidc_close(struct node *n); /* call after all calls have ended */
 void oidc_tick(struct node *n);
+bool oidc_check_settings(struct node *n, const struct params *p, char *why);
+void oidc_on_settings_changed(struct node *n, const struct params *before);
+/* True if a token of oidc-issuer may get another verdict, user or roles under `b` than under `a`. */
+bool oidc_token_settings_differ(const struct params *a, const struct params *b);
+/* True if the key with this fingerprint is one of oidc-issuer, or no issuer has it any more. */
+bool oidc_key_is_primary_or_withdrawn(const struct node *n, uint64_t fingerprint);
 
 /* True if the server's parameters name an issuer. */
 bool oidc_has_configured_issuers(const struct node *n);

@@ -54,8 +54,8 @@ static struct call *detach_call(struct oidc_code *c)
 static void code_free(struct oidc_code *c)
 {
     struct node *n = c->x.node;
-    CHECK(n->state.identity->oidc->n_codes > 0);
-    n->state.identity->oidc->n_codes--;
+    CHECK(c->x.issuer->n_codes > 0);
+    c->x.issuer->n_codes--;
     oidc_free_token_exchange(&c->x);
     mem_free(&n->alloc, c, sizeof(*c));
 }
@@ -75,6 +75,7 @@ static void log_in(struct oidc_exchange *x)
         call->caller.refresh = arena_copy(&call->arena, c->x.answer.refresh);
         call->caller.info = arena_copy(&call->arena, c->x.info);
         call->caller.public_grant = c->x.is_public;
+        call->caller.client_epoch = c->x.client_epoch;
     }
     code_free(c);
     if (call)
@@ -262,8 +263,8 @@ static void on_userinfo(struct oidc_exchange *x)
     int64_t now = loop_now_ms(n->loop);
     bool refused =
         x->job.fetch.status / 100 == 4 && !fetch_retry_policy(&x->job.fetch, 0).temporary;
-    if (!x->info.len && !refused)
-        n->state.identity->oidc->quiet_ms = now + QUIET_MS;
+    if (!x->info.len && !refused && x->client_epoch == x->issuer->client_epoch)
+        x->issuer->quiet_ms = now + QUIET_MS;
     if (call && refused) {
         no_userinfo_key(call, call->caller.said, hash);
         int64_t left = login_token_expiry_ms(n, call->caller.said) - loop_wall_ms(n->loop);

@@ -20,7 +20,9 @@ void oidc_init_token_exchange(struct oidc_exchange *x, struct node *n, bool *gra
 {
     *x = (struct oidc_exchange){ .node = n, .done = done, .grant_is_public = grant_is_public };
     x->is_public = grant_is_public && *grant_is_public;
-    x->in_head = n->state.identity->oidc->in_head;
+    x->issuer = n->state.identity->oidc;
+    x->client_epoch = x->issuer->client_epoch;
+    x->in_head = x->issuer->in_head;
     arena_open(&x->arena, &n->alloc);
     buf_open(&x->wanted, &n->alloc);
     oidc_init_http_request(&x->job, n->params.oidc_ca_file);
@@ -37,7 +39,7 @@ void oidc_free_token_exchange(struct oidc_exchange *x)
 
 static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
 {
-    struct oidc *o = x->node->state.identity->oidc;
+    struct oidc *o = x->issuer;
     struct oidc_job *j = &x->job;
     buf_span(&j->url, url);
     buf_u8(&j->url, 0);
@@ -66,7 +68,7 @@ static void write_basic_header(const struct oidc *o, struct span client, struct 
 static void post_as_client(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
 {
     struct node *n = x->node;
-    const struct oidc *o = n->state.identity->oidc;
+    const struct oidc *o = x->issuer;
     struct span client = span_text(n->params.oidc_client_id);
     struct oidc_job *j = &x->job;
     oidc_free_http_request(j);
@@ -104,6 +106,18 @@ static void fail(struct oidc_exchange *x, const char *what)
     x->why = arena_format(&x->arena, "%s: %.*s", what, SPAN_ARG(description));
 }
 
+/* Ends the exchange, and returns true, if its response is from an issuer or for a client that the
+ * settings no longer name. */
+static bool end_if_outdated(struct oidc_exchange *x)
+{
+    if (x->client_epoch == x->issuer->client_epoch)
+        return false;
+    x->fault = OIDC_CLIENT;
+    x->why = "the settings of single sign-on have changed; log in again";
+    x->done(x);
+    return true;
+}
+
 /* Chooses another way to authenticate the client, after the issuer has refused one. Returns false
  * if none is left. The issuer expects the way that was registered for this client, which may differ
  * from what its discovery document advertises. */
@@ -130,7 +144,7 @@ static bool choose_other_method(struct oidc_exchange *x)
 static bool retry_other_method(struct oidc_exchange *x, struct span url,
                                void (*done)(struct job *job))
 {
-    struct oidc *o = x->node->state.identity->oidc;
+    struct oidc *o = x->issuer;
     bool failed = x->job.err != ERR_OK;
     if (failed && (x->job.fetch.status == 401 || span_is(x->code, "invalid_client"))) {
         if (!o->secret.len || o->ending || !choose_other_method(x))
@@ -150,6 +164,8 @@ static bool retry_other_method(struct oidc_exchange *x, struct span url,
 static void on_userinfo(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
+    if (end_if_outdated(x))
+        return;
     if (x->job.err == ERR_OK)
         x->info = arena_copy(&x->arena, buf_all(&x->job.body));
     else
@@ -166,7 +182,7 @@ void oidc_send_userinfo_request(struct oidc_exchange *x, struct span access, int
     j->fetch.timeout_ms = timeout_ms;
     buf_text(&j->head, "Authorization: Bearer ");
     buf_span(&j->head, access);
-    submit(x, x->node->state.identity->oidc->discovery.info_url, on_userinfo);
+    submit(x, x->issuer->discovery.info_url, on_userinfo);
 }
 
 /* True if the issuer's userinfo endpoint must be queried for claims that the token lacks. The token
@@ -174,7 +190,7 @@ void oidc_send_userinfo_request(struct oidc_exchange *x, struct span access, int
 static bool lacks_claims(const struct oidc_exchange *x)
 {
     struct node *n = x->node;
-    const struct oidc *o = n->state.identity->oidc;
+    const struct oidc *o = x->issuer;
     struct jwt_parts parts;
     struct oidc_claims c;
     if (jwt_split(x->answer.token, &n->turn, &parts) != ERR_OK ||
@@ -191,8 +207,10 @@ static bool lacks_claims(const struct oidc_exchange *x)
 static void on_token_response(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
-    const struct oidc *o = x->node->state.identity->oidc;
+    const struct oidc *o = x->issuer;
     const struct oidc_discovery *d = &o->discovery;
+    if (end_if_outdated(x))
+        return;
     if (x->job.err != ERR_OK)
         fail(x, "the issuer returned no token");
     if (retry_other_method(x, d->token_url, on_token_response))
@@ -213,16 +231,17 @@ static void on_token_response(struct job *job)
 
 void oidc_send_token_request(struct oidc_exchange *x)
 {
-    post_as_client(x, x->node->state.identity->oidc->discovery.token_url, on_token_response);
+    post_as_client(x, x->issuer->discovery.token_url, on_token_response);
 }
 
 static void on_device_response(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
+    if (end_if_outdated(x))
+        return;
     if (x->job.err != ERR_OK)
         fail(x, "the issuer did not start a device login");
-    if (retry_other_method(x, x->node->state.identity->oidc->discovery.device_url,
-                           on_device_response))
+    if (retry_other_method(x, x->issuer->discovery.device_url, on_device_response))
         return;
     if (x->job.err == ERR_OK)
         x->fault = OIDC_FINE;
@@ -231,5 +250,5 @@ static void on_device_response(struct job *job)
 
 void oidc_send_device_code_request(struct oidc_exchange *x)
 {
-    post_as_client(x, x->node->state.identity->oidc->discovery.device_url, on_device_response);
+    post_as_client(x, x->issuer->discovery.device_url, on_device_response);
 }

@@ -36,7 +36,10 @@ struct oidc_settings {
 struct oidc {
     struct node *node;
     struct oidc_settings is;
-    struct arena texts; /* holds the strings of the settings */
+    struct arena texts; /* holds the strings of the settings, but those of oidc-issuer are params */
+    /* Counts the changes of the issuer or the client. What the issuer gave to the previous one must
+     * be sent nowhere. */
+    uint32_t client_epoch;
     struct oidc_rule rules[OIDC_RULES_MAX];
     size_t n_rules;
     /* The audiences accepted in bearer tokens: --oidc-audience and --oidc-client-id,
@@ -55,6 +58,7 @@ struct oidc {
     struct arena found, ids; /* memory for the discovery document, and for key IDs */
     /* The issuer's discovery document; its `issuer` field is empty until it has been fetched. */
     struct oidc_discovery discovery;
+    struct span plain_login_url; /* without what oidc_adapt_scopes adds */
     struct span
         scopes; /* oidc-scopes, without those that the issuer refuses; set with `discovery` */
     VEC(struct oidc_checker) keys;
@@ -77,7 +81,7 @@ struct oidc {
     size_t n_codes;
 
     struct issuer record; /* of a registered issuer or a trial; otherwise its url is empty */
-    int64_t revision;     /* of that record */
+    int64_t revision;     /* of that record; for oidc-issuer, counts the changes of its settings */
     bool outdated;        /* The running fetch began with other settings. */
     void (*on_tried)(void *context); /* is called when the fetch of a trial has ended */
     void *context;
@@ -87,6 +91,15 @@ struct oidc {
 
 /* Fills a place of identity.issuers with an issuer that has no settings yet. */
 struct oidc *oidc_open_issuer(struct node *n, size_t place);
+/* Returns the index of the issuer with this URL. Issuers from --oidc-issuers-file are numbered from
+ * 1. If none of them matches, returns 0, which stands for --oidc-issuer. */
+uint8_t oidc_issuer_index(const struct node *n, struct span issuer);
+/* Parses the map into `rules`. Returns why the settings are invalid, or NULL. */
+const char *oidc_validate_settings(const struct oidc_settings *is, struct oidc_rule *rules,
+                                   size_t *n_rules);
+/* Returns why no request to the issuer can work, or NULL. It blocks, so it is only for the start.
+ * For an issuer that is set later, the first request loads libcurl on its worker. */
+const char *oidc_prepare_requests(const struct oidc_settings *is);
 /* True if an issuer of the server's parameters may have this URL. */
 bool oidc_may_be_configured(const struct node *n, struct span url);
 struct oidc *
@@ -95,6 +108,11 @@ oidc_get_caller_issuer(const struct call *call); /* the issuer selected for the 
 const struct oidc *oidc_issuer_of_user(const struct node *n, struct span user);
 /* Selects the issuer by the token's "iss" claim, which is not yet verified. */
 void oidc_select_issuer(struct call *call, struct span token);
+
+/* ---- issuer/primary.c ---- */
+
+/* Returns why the settings of oidc-issuer cannot work, or NULL. */
+const char *oidc_open_primary(struct node *n);
 
 /* ---- oidc_keys.c: the issuer's discovery document and keys ---- */
 
@@ -105,6 +123,7 @@ bool oidc_wait_for_issuer_keys(struct call *call);
 void oidc_refresh_keys_if_due(struct oidc *o);
 bool oidc_has_current_keys(const struct oidc *o);
 void oidc_discard_keys(struct oidc *o);
+void oidc_adapt_scopes(struct oidc *o);
 /* Discards the keys, and invalidates the tokens that they have signed, even for open streams. */
 void oidc_withdraw_keys(struct oidc *o);
 /* Gets the keys anew after o->record has changed. The old ones stay valid until then. */
@@ -163,7 +182,9 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
 struct oidc_exchange {
     struct oidc_job job; /* must be first, because the job is cast to this struct */
     struct node *node;
-    struct arena arena; /* holds the responses */
+    struct oidc *issuer;
+    uint32_t client_epoch; /* the issuer's, when the exchange began */
+    struct arena arena;    /* holds the responses */
     /* The form body of the request to the issuer, without the client credentials. */
     struct buf wanted;
     void (*done)(struct oidc_exchange *x);

@@ -8,58 +8,34 @@
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 
-enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
+enum { FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
 
-/* Reads the client secret from the first line of the file, which should be readable only by its
- * owner. */
-static bool read_secret(struct oidc *o, const char *path)
+const char *oidc_validate_settings(const struct oidc_settings *is, struct oidc_rule *rules,
+                                   size_t *n_rules)
 {
-    FILE *f = fopen(path, "re");
-    struct buf bytes;
-    struct arena arena;
-    struct span text;
-    buf_open(&bytes, &o->node->alloc);
-    arena_open(&arena, &o->node->alloc);
-    for (int c; f && bytes.len < FILE_BYTES_MAX && (c = getc(f)) != EOF;)
-        buf_u8(&bytes, (uint8_t)c);
-    if (f)
-        fclose(f);
-    /* A secret that is not text is used as it is. */
-    if (charset_decode(buf_all(&bytes), NULL, &arena, &text))
-        text = buf_all(&bytes);
-    struct span rest = text;
-    buf_span(&o->secret, span_cut(&rest, '\n'));
-    if (text.len)
-        mem_wipe((void *)(uintptr_t)text.data, text.len);
-    buf_close_wiped(&bytes);
-    arena_close(&arena);
-    return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
-}
-
-static const char *validate_settings(struct oidc *o)
-{
-    const struct params *p = &o->node->params;
-    if (!fetch_allows(o->is.issuer))
+    if (!fetch_allows(is->issuer))
         return "oidc-issuer must be an https: address";
     /* Refuse credentials in the issuer's URL, because the URL is shown to anyone who tries to log
      * in. */
-    const char *host = strstr(o->is.issuer, "//");
+    const char *host = strstr(is->issuer, "//");
     if (host && host[2 + strcspn(host + 2, "/@")] == '@')
         return "oidc-issuer must not contain a user or a password";
-    if (!o->is.audience[0] && !o->is.client_id[0])
+    if (!is->audience[0] && !is->client_id[0])
         return "oidc-issuer requires oidc-client-id, oidc-audience or both, to check the audience "
                "of tokens";
-    if (!o->is.user_claim[0] || strlen(o->is.user_claim) > 100)
+    if (!is->user_claim[0] || strlen(is->user_claim) > 100)
         return "oidc-user-claim must name a claim";
-    if (!oidc_parse_role_mappings(span_text(o->is.map), o->rules, &o->n_rules))
+    if (!oidc_parse_role_mappings(span_text(is->map), rules, n_rules))
         return "oidc-map must be a comma-separated list of at most 128 claim=value:role entries";
-    if (!oidc_requirements_are_valid(span_text(o->is.require)))
+    if (!oidc_requirements_are_valid(span_text(is->require)))
         return "oidc-require must be a comma-separated list of at most 128 claim=value entries";
-    if (o->is.ca_file[0] && access(o->is.ca_file, R_OK) != 0)
+    return NULL;
+}
+
+const char *oidc_prepare_requests(const struct oidc_settings *is)
+{
+    if (is->ca_file[0] && access(is->ca_file, R_OK) != 0)
         return "oidc-ca-file cannot be read";
-    if (!o->is.name[0] && p->oidc_client_secret_file[0] &&
-        !read_secret(o, p->oidc_client_secret_file))
-        return "oidc-client-secret-file cannot be read, is empty or too long";
     return fetch_load();
 }
 
@@ -90,12 +66,11 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
     o->is = is;
     o->job.fetch.ca_file = is.ca_file;
     snprintf(o->audiences, sizeof(o->audiences), "%s,%s", is.audience, is.client_id);
-    return validate_settings(o);
+    const char *error = oidc_validate_settings(&o->is, o->rules, &o->n_rules);
+    return error ? error : oidc_prepare_requests(&o->is);
 }
 
-/* Returns the index of the issuer with this URL. Issuers from --oidc-issuers-file are numbered from
- * 1. If none of them matches, returns 0, which stands for --oidc-issuer. */
-static uint8_t issuer_index(const struct node *n, struct span issuer)
+uint8_t oidc_issuer_index(const struct node *n, struct span issuer)
 {
     for (uint8_t i = 1; i < OIDC_ISSUERS_MAX && n->state.identity->issuers[i]; i++)
         if (span_is(issuer, n->state.identity->issuers[i]->is.issuer))
@@ -105,7 +80,8 @@ static uint8_t issuer_index(const struct node *n, struct span issuer)
 
 bool oidc_may_be_configured(const struct node *n, struct span url)
 {
-    return issuer_index(n, url) || span_is(url, n->params.oidc_issuer) || n->params.oidc_tenants[0];
+    return oidc_issuer_index(n, url) || span_is(url, n->params.oidc_issuer) ||
+           n->params.oidc_tenants[0];
 }
 
 bool oidc_has_configured_issuers(const struct node *n)
@@ -126,7 +102,7 @@ static const char *add_entry(struct node *n, size_t place, const char *name, jso
         strlen(is.audience) >= PARAM_TEXT_MAX)
         return "it needs the strings issuer and audience, and may have user-claim, groups-claim, "
                "require, map and ca-file";
-    if (issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
+    if (oidc_issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
         return "its issuer is named twice";
     return add_issuer(n, place, is);
 }
@@ -153,15 +129,8 @@ static json_t *read_file(struct node *n, char *why)
 bool oidc_open(struct node *n, char *why)
 {
     const struct params *p = &n->params;
-    struct oidc_settings own = {
-        "",          p->oidc_issuer,  p->oidc_audience, p->oidc_client_id, p->oidc_user_claim,
-        p->oidc_map, p->oidc_tenants, p->oidc_ca_file,  p->oidc_require,   p->oidc_groups_claim
-    };
-    const char *error = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
+    const char *error = oidc_open_primary(n), *name;
     size_t place = 1;
-    n->state.identity->oidc = n->state.identity->issuers[0];
-    if (p->oidc_require[0] && !p->oidc_issuer[0])
-        error = "oidc-require needs oidc-issuer; in oidc-issuers-file, set \"require\" instead";
     if (error)
         snprintf(why, KEY_WHY_MAX, "%s", error);
     if (error || !p->oidc_issuers_file[0])
@@ -210,8 +179,8 @@ void oidc_close(struct node *n)
 void oidc_tick(struct node *n)
 {
     struct identity *all = n->state.identity;
-    if (all->oidc)
-        oidc_renew_due_sessions(all->oidc);
+    if (all->issuers[0])
+        oidc_renew_due_sessions(all->issuers[0]);
     for (size_t i = 0; i < OIDC_TRIALS; i++)
         if (all->issuers[i])
             oidc_refresh_keys_if_due(all->issuers[i]);
@@ -221,7 +190,7 @@ const struct oidc *oidc_issuer_of_user(const struct node *n, struct span user)
 {
     struct oidc *const *issuers = n->state.identity->issuers;
     if (span_starts(user, SPAN(OIDC_USER_PREFIX)))
-        return issuers[0];
+        return n->state.identity->oidc;
     struct span prefix = span_cut(&user, ':');
     if (!span_is(span_cut(&prefix, '-'), "oidc"))
         return NULL;
@@ -247,7 +216,7 @@ void oidc_select_issuer(struct call *call, struct span token)
     if (n->state.identity->issuers[1] && !call->caller.by_login &&
         jwt_split(token, &n->turn, &parts) == ERR_OK &&
         oidc_parse_claims(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
-        place = issuer_index(n, c.issuer);
+        place = oidc_issuer_index(n, c.issuer);
     call->caller.issuer = place ? place : !n->state.identity->oidc;
 }
 
@@ -261,10 +230,11 @@ struct oidc_mappings oidc_list_mappings(const struct node *n, struct arena *aren
     for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++) {
         for (size_t k = 0; issuers[i] && k < issuers[i]->n_rules; k++) {
             const struct oidc_rule *rule = &issuers[i]->rules[k];
-            all.items[all.n++] = (struct oidc_mapping){
-                span_text(issuers[i]->is.issuer),
-                ARENA_JOIN(arena, rule->claim, SPAN("="), rule->value, rule->also), rule->role
-            };
+            all.items[all.n++] =
+                (struct oidc_mapping){ arena_copy(arena, span_text(issuers[i]->is.issuer)),
+                                       ARENA_JOIN(arena, rule->claim, SPAN("="), rule->value,
+                                                  rule->also),
+                                       arena_copy(arena, rule->role) };
         }
     }
     return all;

@@ -81,10 +81,11 @@ static void finish_fetch(struct oidc *o, const char *error)
 
 /* Google refuses the scope offline_access, and takes a parameter instead. It then returns a refresh
  * token only if the user is asked for consent. */
-static void adapt_scopes(struct oidc *o)
+void oidc_adapt_scopes(struct oidc *o)
 {
     struct oidc_discovery *d = &o->discovery;
     struct span rest = span_text(o->node->params.oidc_scopes);
+    d->login_url = o->plain_login_url;
     o->scopes = d->is_google ? SPAN("") : rest;
     while (d->is_google && rest.len) {
         struct span scope = span_cut(&rest, ' ');
@@ -125,7 +126,8 @@ static const char *parse_discovery(struct oidc *o)
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         *texts[i] = arena_copy(&o->found, *texts[i]);
     o->discovery = d;
-    adapt_scopes(o);
+    o->plain_login_url = d.login_url;
+    oidc_adapt_scopes(o);
     return NULL;
 }
 

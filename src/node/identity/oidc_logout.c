@@ -135,7 +135,8 @@ enum { HINT_MAX = 3800 }; /* limit on the token's length; browsers drop cookies 
 void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out)
 {
     struct span token = call->caller.said;
-    if (!call->node->state.identity->oidc->discovery.logout_url.len || token.len > HINT_MAX)
+    const struct oidc *o = call->node->state.identity->oidc;
+    if (!o || !o->discovery.logout_url.len || token.len > HINT_MAX)
         return;
     http_answer_add_header(
         out, "set-cookie",

@@ -27,7 +27,8 @@ struct oidc_session {
     /* When to check again whether `ends_ms` has been written to the store; 0 if no such write is
      * pending. */
     int64_t store_again_ms;
-    int failures; /* renewals in a row that have failed */
+    int failures;          /* renewals in a row that have failed */
+    uint32_t client_epoch; /* the issuer's, at the login */
     bool busy;
     bool is_public; /* the refresh token is sent without the client secret */
 };
@@ -76,10 +77,13 @@ static void register_session(struct call *call, struct span token, struct span v
     slog(SLOG_INFO, "logged in by the issuer", "user=%s",
          slog_quote(arena_text(&call->arena, user)));
     bool is_signed = n->state.identity->logins.key && !vault_key.len;
-    if (!c->refresh.len || n->params.oidc_session_ttl || is_signed || share_is_used_up(o, user))
+    bool is_outdated = !o || c->client_epoch != o->client_epoch;
+    if (is_outdated || !c->refresh.len || n->params.oidc_session_ttl || is_signed ||
+        share_is_used_up(o, user))
         return;
     struct oidc_session *s = mem_zero(&n->alloc, sizeof(*s));
     s->node = n;
+    s->client_epoch = c->client_epoch;
     s->ends_ms = c->session_ms;
     s->is_public = c->public_grant;
     set_due(s);
@@ -232,7 +236,8 @@ void oidc_renew_due_sessions(struct oidc *o)
         struct oidc_session *s = o->sessions.items[i - 1];
         if (s->busy)
             continue;
-        if (is_over(s, wall_ms)) {
+        if (s->client_epoch != o->client_epoch || o->node->params.oidc_session_ttl ||
+            is_over(s, wall_ms)) {
             o->sessions.items[i - 1] = o->sessions.items[--o->sessions.n];
             session_free(s);
         } else if (wall_ms >= s->due_ms && !o->node->state.stopping) {

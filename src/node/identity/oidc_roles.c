@@ -229,7 +229,7 @@ int64_t oidc_compute_role_changes_from_claims(struct call *call, const struct oi
     if (proposes)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {
-        struct span role = o->rules[i].role;
+        struct span role = arena_copy(arena, o->rules[i].role); /* The map can change. */
         if (!auth_has_own_role(n->machine.auth, goal->user, role)) {
             if (c->matched[i] && r.rules[i].until_s && role_exists(n, role))
                 grants[goal->n_roles++] = role;

@@ -4,6 +4,7 @@
 #include "core/account/account.h"
 #include "core/keys/keys.h"
 #include "node/identity/issuer/issuer_int.h"
+#include "node/identity/oidc.h"
 #include "node/identity/ticket.h"
 
 /* Rechecking the credentials of open streams may use at most 1/RECHECK_TIME_DIVISOR of the event
@@ -184,6 +185,19 @@ void login_on_keys_changed(struct node *n, const struct kv_change *changes, size
     if (!look)
         return;
     n->state.identity->logins.generation++; /* invalidates the connections' cached credentials */
+    recheck_streams(n);
+}
+
+void login_end_streams_of_old_issuer(struct node *n, const struct params *before,
+                                     struct call *const *calls, size_t count)
+{
+    if (!oidc_token_settings_differ(before, &n->params))
+        return;
+    for (size_t i = 0; i < count; i++) {
+        struct caller *c = &calls[i]->caller;
+        if (c->long_lived && oidc_key_is_primary_or_withdrawn(n, c->signing_key))
+            c->lost = c->maybe_renewed = true;
+    }
     recheck_streams(n);
 }
 

@@ -48,7 +48,9 @@ void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws
     }
     struct record *r = net_thread_add_command(c, ORDER_BEGIN_WEBSOCKET);
     r->data = net_batch_copy_bytes_into_arena(c->thread->batches.open, accept);
-    r->limits = limits;
+    struct ws_limits *copy = ARENA_NEW(&c->thread->batches.open->arena, struct ws_limits);
+    *copy = *limits; /* The core thread can change the original. */
+    r->limits = copy;
 }
 
 void net_free_websocket_upgrade_request(struct net_conn *c)

@@ -2,6 +2,7 @@
  * connections. */
 #include <time.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/process/process.h"
 #include "node/net/net_thread.h"
 
@@ -44,6 +45,26 @@ void net_close(struct net *net)
         net_thread_free(&net->threads[i]);
     mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
     mem_free(net->options.alloc, net, sizeof(*net));
+}
+
+void net_set_request_limits(struct net *net, size_t body_bytes_max, size_t message_bytes_max)
+{
+    net->options.body_bytes_max = body_bytes_max;
+    net->options.message_bytes_max = message_bytes_max;
+}
+
+const char *net_state_body_limit(const struct net_options *o, struct arena *arena)
+{
+    size_t message_bytes_max = o->message_bytes_max;
+    return arena_format(arena,
+                        "a request may have at most %zu bytes (request-bytes-max plus overhead), "
+                        "and an imported file %zu MiB",
+                        message_bytes_max, o->large.body_bytes_max >> 20);
+}
+
+const char *net_explain_body_limit(const struct net *net, struct arena *arena)
+{
+    return net_state_body_limit(&net->options, arena);
 }
 
 void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_socket *socket)

@@ -129,8 +129,7 @@ struct net_options {
     struct h2_limits h2;
     struct http1_limits http1;
     struct http1_large large; /* limits for large request bodies; its `used` field is ignored */
-    size_t message_bytes_max;
-    const char *body_limit; /* error text that states the body size limit */
+    _Atomic size_t body_bytes_max, message_bytes_max; /* see net_set_request_limits */
     /* Returns the error encoder of the API at a path. Network threads call it with `context`. */
     http_error_encoder *(*find_error_encoder)(const void *context, struct span path);
     const void *context;
@@ -140,6 +139,10 @@ struct net_options {
 
 struct net *net_open(const struct net_options *o);
 void net_close(struct net *net); /* call after net_shut_down */
+/* Limits the bodies of HTTP/1.1 and the messages of gRPC, also on open connections. */
+void net_set_request_limits(struct net *net, size_t body_bytes_max, size_t message_bytes_max);
+/* Returns the text for ERR_BODY_TOO_LARGE. */
+const char *net_explain_body_limit(const struct net *net, struct arena *arena);
 
 struct net_socket {
     int fd;

@@ -54,6 +54,8 @@ struct net_loop {
     _Atomic uint64_t counters[NET_COUNTERS];
 };
 
+const char *net_state_body_limit(const struct net_options *o, struct arena *arena);
+
 static inline uint64_t net_counter_get(const struct net_loop *l, enum net_counter which)
 {
     return atomic_load_explicit(&l->counters[which], memory_order_relaxed);

@@ -39,7 +39,8 @@ void transport_refuse_http1(struct transport *t, enum err e)
     struct http_answer a;
     struct arena arena;
     arena_open(&arena, l->alloc);
-    error_encoder(t, e)(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
+    const char *detail = e == ERR_BODY_TOO_LARGE ? net_state_body_limit(l->options, &arena) : NULL;
+    error_encoder(t, e)(e, detail, &arena, &a);
     a.headers[a.header_count++] = net_date_header(&date, loop_wall_ms(l->loop));
     uint8_t id[REQUEST_ID_DIGITS];
     struct span request_id = SPAN_NONE;
@@ -62,6 +63,7 @@ static void feed_http1(struct transport *t, struct span *in)
     struct http_request request;
     size_t used;
     while (in->len && !t->busy && !t->closing && transport_unsent_bytes(t) < OUTPUT_BYTES) {
+        http1_set_body_limit(t->http1, t->on->options->body_bytes_max);
         enum err e = http1_feed(t->http1, *in, &used);
         *in = span_from(*in, used);
         if (e != ERR_OK) {

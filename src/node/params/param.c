@@ -43,6 +43,15 @@ enum err param_refuse(char *why, const char *format, ...)
     return ERR_BAD_REQUEST;
 }
 
+bool param_reject(char *why, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    vsnprintf(why, PARAM_WHY_MAX, format, args);
+    va_end(args);
+    return false;
+}
+
 void param_warn(struct params *p, const char *format, ...)
 {
     if (p->n_warnings == PARAM_WARNINGS_MAX)

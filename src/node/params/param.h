@@ -48,6 +48,8 @@ enum err param_set(struct params *p, const char *name, const char *value, const 
                    char *why) MUST_CHECK;
 /* Checks the constraints between parameters. param_read calls this itself. */
 enum err param_check(const struct params *p, char *why) MUST_CHECK;
+/* Writes the reason to `why`, and returns false. */
+bool param_reject(char *why, const char *format, ...) __attribute__((format(printf, 2, 3)));
 /* Keeps the first of equal items in a comma-separated list. Addresses with port 0 all stay, because
  * each gets a port of its own. */
 void param_remove_repeated_items(char *list);

@@ -26,7 +26,8 @@ static const char stored[] =
     "store-bytes-max quota-backend-bytes request-bytes-max lock-waiters-max range-streams-max "
     "subscribe-rate public-rate rate-limit-streams rate-limit-dns deliveries-max "
     "deliveries-keep-ms vault-leases-max dead-node-timeout-s slow-request-us "
-    "notify-allow ui-url problem-delay ";
+    "notify-allow ui-url problem-delay "
+    "log-level probe-allow dns-answer-limit dns-service-ttl dns-node-ttl dns-only-passing ";
 
 /* Clients would notice if members differed in these. */
 static const char equal[] =

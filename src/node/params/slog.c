@@ -17,7 +17,7 @@ enum { LINE_MAX_BYTES = 4096, QUOTES = 4, QUOTE_MAX = 512, URL_TAIL_MAX = 128 };
 
 enum { FILE_FLAGS = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC };
 
-static enum slog_level least_level = SLOG_INFO;
+static _Atomic(enum slog_level) least_level = SLOG_INFO;
 static bool json;
 static int fds[SLOG_OUTPUTS_MAX] = { STDERR_FILENO };
 static char paths[SLOG_OUTPUTS_MAX][LINE_MAX_BYTES] = { "stderr" };

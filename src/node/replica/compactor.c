@@ -23,15 +23,13 @@ static const char *retention_of(const struct params *p)
     return p->auto_compaction_retention[0] ? p->auto_compaction_retention : "24h";
 }
 
-bool compactor_open(struct node *n)
+/* Sets the retention in `c`, which must be empty. Returns why the settings are invalid, or NULL. */
+static const char *parse_retention(const struct params *p, struct compactor *c)
 {
-    struct compactor *c = &n->state.replica->compactor;
-    const struct params *p = &n->params;
-    const char *keep = retention_of(p), *why = "";
+    const char *keep = retention_of(p), *why = NULL;
     char *end;
     long long number = strtoll(keep, &end, 10);
     bool whole = keep[0] && !*end && number >= 0, periodic;
-    *c = (struct compactor){ .keep_ms = 0 };
     periodic = strcmp(p->auto_compaction_mode, "periodic") == 0;
     if (!periodic && strcmp(p->auto_compaction_mode, "revision") != 0)
         why = "auto-compaction-mode must be periodic or revision";
@@ -44,13 +42,38 @@ bool compactor_open(struct node *n)
     else if (whole || !(quantity_parse_duration(span_text(keep), QUANTITY_MS, &c->keep_ms) ||
                         etcdflag_parse_duration(keep, &c->keep_ms)))
         why = "auto-compaction-retention must be a time like 30m, 12h or 7d, or a number of hours";
-    if (why[0]) {
-        slog(SLOG_ERROR, "auto-compaction", "error=%s", slog_quote(why));
-        return false;
-    }
-    if (c->keep_ms)
+    return why;
+}
+
+bool compactor_check_settings(struct node *n, const struct params *p, char *why)
+{
+    const char *error = parse_retention(p, &(struct compactor){ .keep_ms = 0 });
+    (void)n;
+    return !error || param_reject(why, "%s", error);
+}
+
+/* The samples stay, because they are true under any retention. */
+static const char *follow_retention(struct node *n)
+{
+    struct compactor *c = &n->state.replica->compactor;
+    c->keep_ms = c->keep_revisions = c->next_ms = 0;
+    const char *why = parse_retention(&n->params, c);
+    if (c->keep_ms && !c->past)
         c->past = mem_zero(&n->alloc, SAMPLES_MAX * sizeof(*c->past));
-    return true;
+    return why;
+}
+
+bool compactor_open(struct node *n)
+{
+    const char *why = follow_retention(n);
+    return !why || slog_failure("auto-compaction", why);
+}
+
+void compactor_on_settings_changed(struct node *n, const struct params *before)
+{
+    const char *why = follow_retention(n);
+    (void)before;
+    CHECK(!why);
 }
 
 void compactor_close(struct node *n)
@@ -160,7 +183,8 @@ void compactor_tick(struct node *n)
     if (c->asked < done)
         c->asked = done;
     int64_t revision = target_revision(c, now, kv_revision(n->machine.kv));
-    if (revision <= c->asked || n->state.replica->update.role != RAFT_LEADER)
+    /* A longer retention may be among the entries that a new leader has yet to apply. */
+    if (revision <= c->asked || !replica_is_caught_up_leader(n))
         return;
     revision = held_by_sinks(n, revision);
     if (revision <= c->asked)

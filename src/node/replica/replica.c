@@ -78,7 +78,8 @@ bool replica_auth_was_enabled_at_startup(const struct node *n)
 
 int64_t replica_store_bytes_max(const struct node *n)
 {
-    return n->state.replica->store_bytes_max;
+    int64_t set = n->params.store_bytes_max;
+    return set ? set : n->state.replica->default_store_bytes_max;
 }
 
 struct storage *replica_storage(const struct node *n)
@@ -230,9 +231,7 @@ static bool open_subsystem(struct node *n)
     r->long_step = LONG_STEP;
     r->log_memory = (struct log_memory){ { .resize = resize_log_memory }, n->mem.store };
     r->raft = raft_open(&r->log_memory.alloc);
-    r->store_bytes_max = n->params.store_bytes_max;
-    if (!r->store_bytes_max)
-        r->store_bytes_max = sysconf(_SC_PHYS_PAGES) / 4 * 3 * sysconf(_SC_PAGESIZE);
+    r->default_store_bytes_max = sysconf(_SC_PHYS_PAGES) / 4 * 3 * sysconf(_SC_PAGESIZE);
     return compactor_open(n);
 }
 
@@ -285,7 +284,7 @@ static void measure_store(struct node *n, struct gauges *g)
     const struct kv *kv = n->machine.kv;
     int64_t quota = n->params.quota_backend_bytes;
     kv_stats(kv, &stats);
-    g->quota_backend_bytes = (double)(quota ? quota : n->state.replica->store_bytes_max);
+    g->quota_backend_bytes = (double)(quota ? quota : replica_store_bytes_max(n));
     g->db_bytes = (double)stats.used_bytes;
     g->db_used_bytes = (double)stats.used_bytes;
     g->store_live_bytes = (double)stats.live_bytes;
@@ -328,6 +327,8 @@ const struct subsystem replica_subsystem = { .name = "replica",
                                              .open = open_subsystem,
                                              .end = shut_down,
                                              .close = close_subsystem,
+                                             .check_settings = compactor_check_settings,
+                                             .settings = compactor_on_settings_changed,
                                              .runs_while_loading = true,
                                              .iteration = on_iteration,
                                              .tick = upkeep_tick,

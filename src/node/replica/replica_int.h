@@ -224,7 +224,7 @@ struct replica {
     bool recalling;
     struct space space;
     struct vitals vitals;
-    int64_t store_bytes_max;
+    int64_t default_store_bytes_max;
     struct upkeep *upkeep;
     uint64_t spare; /* number of a preallocated segment; 0 if none */
     /* The size of the preallocated log segment, `spare`. This field is also read while there is no
@@ -439,6 +439,8 @@ void upkeep_write_final_checkpoint(
 /* ---- compactor.c ---- */
 
 bool compactor_open(struct node *n); /* logs the reason and returns false on failure */
+bool compactor_check_settings(struct node *n, const struct params *p, char *why);
+void compactor_on_settings_changed(struct node *n, const struct params *before);
 void compactor_close(struct node *n);
 void compactor_tick(struct node *n);
 /* Copies the compaction request `r` to `out`, adds this node's history retention settings, and

@@ -227,8 +227,8 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
     struct replica *r = n->state.replica;
     struct space *s = &r->space;
     uint64_t free_bytes = storage_available_disk_bytes(r->storage);
-    int64_t limit = r->store_bytes_max - (s->store_full ? r->store_bytes_max / 20 : 0);
-    s->store_full = counted_bytes(n) > limit;
+    int64_t limit = replica_store_bytes_max(n);
+    s->store_full = counted_bytes(n) > limit - (s->store_full ? limit / 20 : 0);
     s->disk_low = s->log_blocked || segment_alloc_failed ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
     s->quorum_low = replica_is_leader(n) && replica_is_quorum_blocked_by_full_disks(n);
@@ -247,7 +247,7 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
                    "and compact"
                  : "no space: writes are refused, because the disks of too many members are full",
              "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
-             (long long)r->store_bytes_max, (unsigned long long)free_bytes);
+             (long long)limit, (unsigned long long)free_bytes);
     if (!full && s->logged)
         slog(SLOG_INFO, "space is available again: writes are accepted", "store_bytes=%zu",
              n->mem.store->used);

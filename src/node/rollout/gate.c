@@ -51,10 +51,10 @@ static struct span address_of(const struct node *n, const struct rollout_gate *g
     return SPAN_NONE;
 }
 
-static bool is_allowed(struct node *n, struct span url)
+static bool is_allowed(struct node *n, const struct params *p, struct span url)
 {
     return fetch_allows(arena_text(&n->turn, url)) ||
-           (n->params.rollout_metrics_insecure && span_starts(url, SPAN("http://")));
+           (p->rollout_metrics_insecure && span_starts(url, SPAN("http://")));
 }
 
 /* ---- headers ---- */
@@ -110,22 +110,24 @@ static bool validate_headers(struct node *n)
     return !why;
 }
 
+bool rollout_gate_check_urls(struct node *n, const struct params *p, char *why)
+{
+    struct span name, url = span_text(p->rollout_metrics);
+    const char *wrong = url.len && !is_allowed(n, p, url) ? "rollout-metrics" : NULL;
+    for (const char *list = p->rollout_hooks; next_hook(&list, &name, &url);)
+        wrong = name.len && is_allowed(n, p, url) ? wrong : "rollout-hooks";
+    return !wrong ||
+           param_reject(why,
+                        "%s: a gate's address must be an https URL, or http to this machine (to "
+                        "others with rollout-metrics-insecure); hooks are written as name=url",
+                        wrong);
+}
+
 bool rollout_gate_validate_configured_urls(struct node *n)
 {
-    if (!validate_headers(n))
-        return false;
-    struct span name, url = span_text(n->params.rollout_metrics);
-    if (!url.len && !n->params.rollout_hooks[0])
-        return true;
-    const char *wrong = url.len && !is_allowed(n, url) ? "rollout-metrics" : NULL;
-    for (const char *list = n->params.rollout_hooks; next_hook(&list, &name, &url);)
-        wrong = name.len && is_allowed(n, url) ? wrong : "rollout-hooks";
-    if (wrong)
-        slog(SLOG_ERROR,
-             "a gate's address must be an https URL, or http to this machine (to others with "
-             "rollout-metrics-insecure); hooks are written as name=url",
-             "parameter=%s", wrong);
-    return !wrong;
+    char why[PARAM_WHY_MAX];
+    return validate_headers(n) && (rollout_gate_check_urls(n, &n->params, why) ||
+                                   slog_failure("gates cannot be set up", why));
 }
 
 /* ---- jobs ---- */

@@ -66,6 +66,7 @@ struct rollout_gate_query {
     int64_t requested_ms;
     struct gate_job *job; /* NULL if no query is running */
 };
+bool rollout_gate_check_urls(struct node *n, const struct params *p, char *why);
 /* Returns false, and logs the reason, if a configured Prometheus or hook URL is invalid. */
 bool rollout_gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to query->on_result

@@ -282,12 +282,10 @@ void node_close(struct node *n)
 
 static bool set_log_level(const struct params *p, char *why)
 {
-    int level = slog_parse_level(p->log_level);
-    if (level < 0)
-        snprintf(why, PARAM_WHY_MAX, "log-level must be debug, info, warn or error");
-    else
-        slog_set_level((enum slog_level)level);
-    return level >= 0;
+    if (!server_check_log_level(NULL, p, why))
+        return false;
+    slog_set_level((enum slog_level)slog_parse_level(p->log_level));
+    return true;
 }
 
 static bool open_log(struct params *p, char *why)

@@ -30,6 +30,7 @@
 #include "node/replication/replication.h"
 #include "node/mesh/mesh.h"
 #include "node/migration/migration.h"
+#include "node/params/slog.h"
 #include "node/provider/provider.h"
 #include "node/public/public.h"
 #include "node/replica/flush.h"
@@ -87,7 +88,22 @@ static void server_tick(struct node *n)
     server_shutdown_tick(n);
 }
 
+bool server_check_log_level(struct node *n, const struct params *p, char *why)
+{
+    (void)n;
+    return slog_parse_level(p->log_level) >= 0 ||
+           param_reject(why, "log-level must be debug, info, warn or error");
+}
+
+static void follow_log_level(struct node *n, const struct params *before)
+{
+    if (strcmp(before->log_level, n->params.log_level) != 0)
+        slog_set_level((enum slog_level)slog_parse_level(n->params.log_level));
+}
+
 static const struct subsystem server_subsystem = { .name = "server",
+                                                   .check_settings = server_check_log_level,
+                                                   .settings = follow_log_level,
                                                    .runs_while_loading = true,
                                                    .iteration = server_on_iteration,
                                                    .tick = server_tick,

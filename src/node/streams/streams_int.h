@@ -124,6 +124,7 @@ enum {
 struct peer_delivered;
 
 void subscription_open(struct node *n);
+void subscription_on_settings_changed(struct node *n, const struct params *before);
 void subscription_close(struct node *n); /* all calls must have ended */
 void delivery_summary_on_peer_reply(struct node *n, uint64_t from, const struct peer_delivered *d);
 void subscription_deliver_changes(struct node *n, const struct kv_change *changes, size_t count);

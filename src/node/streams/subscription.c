@@ -29,6 +29,14 @@ void subscription_open(struct node *n)
     buf_open(&p->tail, &n->alloc);
 }
 
+void subscription_on_settings_changed(struct node *n, const struct params *before)
+{
+    struct subscriptions *p = n->state.streams->subscriptions;
+    (void)before;
+    delivery_set_limits(p->table, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
+    delivery_set_limits(p->pollers, DELIVERY_POLLERS_MAX, n->params.deliveries_keep_ms);
+}
+
 void subscription_close(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;

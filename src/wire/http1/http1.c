@@ -489,6 +489,12 @@ void http1_next(struct http1 *h)
     buf_shrink(&h->body, KEEP_BYTES_MAX);
 }
 
+void http1_set_body_limit(struct http1 *h, size_t body_bytes_max)
+{
+    if (http1_idle(h))
+        h->limits.body_bytes_max = body_bytes_max;
+}
+
 bool http1_idle(const struct http1 *h)
 {
     return h->state == HEAD && h->head.len == 0;

@@ -52,6 +52,8 @@ const struct http_request *http1_refused_head(const struct http1 *h);
 bool http1_wants_continue(struct http1 *h);
 void http1_next(struct http1 *h);       /* forgets the request; ready for another */
 bool http1_idle(const struct http1 *h); /* nothing of a request has come */
+/* Changes the limit of the next request, unless a part of it has come. */
+void http1_set_body_limit(struct http1 *h, size_t body_bytes_max);
 /* Whether the peer lets the connection go on after the request that is there. */
 bool http1_keep_alive(const struct http1 *h);
 
