@@ -100,6 +100,7 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
                 for option in ("rotate-keys", "grace")),
               *((verb, "add-to") for verb in ("config set", "config delete", "secret put")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
+              ("status", "all"),
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.

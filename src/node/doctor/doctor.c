@@ -15,9 +15,11 @@
 #include "io/x509/x509.h"
 #include "node/call/pipeline.h"
 #include "node/dns/dns.h"
+#include "node/doctor/capacity.h"
 #include "node/doctor/off_variants.h"
 #include "node/doctor/facts.h"
 #include "node/doctor/flag_needs.h"
+#include "node/doctor/services.h"
 #include "node/doctor/wrong_rules.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
@@ -31,10 +33,12 @@ enum {
     DOCTOR_REGION_ALARMS_MAX = 256, /* most region alarms in one response */
 };
 
-/* The state of one request, in the call's arena. */
+/* One check of the cluster, for a request or for the leader itself. It lives in `arena`. */
 struct survey {
-    struct call_request request;
-    uint64_t id; /* 0 until the members have been asked */
+    struct node *node;
+    struct arena *arena;
+    struct call_request request; /* has no call in the leader's own check */
+    uint64_t id;                 /* 0 until the members have been asked */
     uint64_t barrier;
     int64_t requested_us, requested_wall_ms;
     size_t waiting; /* members that were asked and have not answered */
@@ -46,6 +50,7 @@ struct survey {
 
 struct doctor {
     struct facts_history history;
+    struct capacity *capacity;
     uint64_t last_id;
     VEC(struct survey *) surveys;
 };
@@ -91,6 +96,12 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
         peers_send(n, to, &backup);
     if (fault.tls_fault.reload || fault.tls_fault.renewal)
         peers_send(n, to, &fault);
+    struct peer_use uses[DOCTOR_MEMBER_LIMITS];
+    capacity_measure_member(n, n->state.doctor->capacity, uses);
+    for (size_t i = 0; id && i < DOCTOR_MEMBER_LIMITS; i++) {
+        uses[i].id = id;
+        peers_send(n, to, &(struct peer_frame){ .type = PEER_USE, .use = uses[i] });
+    }
     peers_send(n, to, &f);
 }
 
@@ -107,7 +118,7 @@ static struct survey *find_survey(struct node *n, uint64_t id)
 /* Adds an alarm, unless another member has reported it. */
 static void add_region_alarm(struct survey *s, const struct peer_region_alarm *a)
 {
-    struct arena *arena = &s->request.call->arena;
+    struct arena *arena = s->arena;
     size_t *count = &s->cluster.n_region_alarms;
     for (size_t i = 0; i < *count; i++)
         if (span_equal(a->kind, s->alarms[i].kind) && span_equal(a->region, s->alarms[i].region))
@@ -129,7 +140,7 @@ static void add_facts(struct survey *s, uint64_t from, const struct peer_facts *
         m->state = DOCTOR_UP;
         m->version = f->version;
         m->facts = *f;
-        m->facts.release = arena_copy(&s->request.call->arena, f->release);
+        m->facts.release = arena_copy(s->arena, f->release);
         /* The member read its clock at an unknown moment of the round trip. Assume the midpoint, so
          * the error is at most half the round-trip time. */
         m->clock_error_ms = (loop_clock_us() - s->requested_us) / 2000;
@@ -146,15 +157,17 @@ static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *
             continue;
         if (f->type == PEER_TLS_FAULT)
             m->tls_fault = f->tls_fault;
+        else if (f->type == PEER_USE && f->use.kind < DOCTOR_MEMBER_LIMITS)
+            m->uses[f->use.kind] = f->use;
         else if (f->type == PEER_SEAL_FAULT)
             m->bad_seal_file = true;
         else if (f->type == PEER_DIR_COPIED)
             m->dir_copied = true;
         else if (f->type == PEER_BACKUP_FAULT)
-            m->backup_fault = (struct peer_backup_fault){ .why = arena_copy(&s->request.call->arena,
-                                                                            f->backup_fault.why),
-                                                          .newest_s = f->backup_fault.newest_s };
-        else
+            m->backup_fault =
+                (struct peer_backup_fault){ .why = arena_copy(s->arena, f->backup_fault.why),
+                                            .newest_s = f->backup_fault.newest_s };
+        else if (f->type == PEER_BACKUPS_LEAVE)
             m->backups_leave = true;
     }
 }
@@ -163,7 +176,7 @@ static bool is_doctor_frame(enum peer_type t)
 {
     return t == PEER_BACKUPS_LEAVE || t == PEER_BACKUP_FAULT || t == PEER_SEAL_FAULT ||
            t == PEER_TLS_FAULT || t == PEER_FACTS_ASK || t == PEER_REGION_ALARM ||
-           t == PEER_FACTS || t == PEER_DIR_COPIED;
+           t == PEER_FACTS || t == PEER_DIR_COPIED || t == PEER_USE;
 }
 
 /* Returns the ID of the request that a frame for add_flags answers, or 0 for any other frame. */
@@ -173,6 +186,7 @@ static uint64_t id_of_flag(const struct peer_frame *f)
            : f->type == PEER_SEAL_FAULT    ? f->seal_fault.id
            : f->type == PEER_BACKUPS_LEAVE ? f->backups_leave.id
            : f->type == PEER_BACKUP_FAULT  ? f->backup_fault.id
+           : f->type == PEER_USE           ? f->use.id
            : f->type == PEER_DIR_COPIED    ? f->dir_copied.id
                                            : 0;
 }
@@ -225,8 +239,8 @@ static struct span host_and_port(const char *urls)
 
 static void add_member(struct survey *s, const struct member *member)
 {
-    struct node *n = s->request.call->node;
-    struct arena *arena = &s->request.call->arena;
+    struct node *n = s->node;
+    struct arena *arena = s->arena;
     struct doctor_member *m = &s->cluster.members[s->cluster.n_members++];
     struct peer_frame f = { .type = PEER_FACTS_ASK, .facts_ask = { .id = s->id } };
     struct raft_progress progress;
@@ -262,7 +276,7 @@ static void add_member(struct survey *s, const struct member *member)
 
 static void query_members(struct survey *s)
 {
-    struct node *n = s->request.call->node;
+    struct node *n = s->node;
     struct doctor *d = n->state.doctor;
     s->id = ++d->last_id;
     s->barrier = read_barrier_begin(n);
@@ -282,11 +296,19 @@ static void query_members(struct survey *s)
 
 /* ---- responding ---- */
 
+static bool may(struct survey *s, struct call_resource resource)
+{
+    return !s->request.call || call_may_access_list_item(&s->request, resource);
+}
+
+static bool may_read_range(void *survey, struct span key, struct span end)
+{
+    return may(survey, (struct call_resource){ CALL_READ, key, end });
+}
+
 static bool may_read(struct survey *s, enum keys_prefix_id prefix)
 {
-    return call_may_access_list_item(
-        &s->request,
-        call_acl_resource_for_prefix(CALL_READ, keys_prefix(prefix), &s->request.call->arena));
+    return may(s, call_acl_resource_for_prefix(CALL_READ, keys_prefix(prefix), s->arena));
 }
 
 static const char *find_idle_quota(const struct limit_table *limits, struct arena *arena)
@@ -309,14 +331,13 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
     if (!c->guards_hidden)
         c->idle_rule = config_find_idle_rule(n->machine.kv, arena);
     struct call_resource root = { .verb = CALL_ADMIN };
-    if (!c->idle_rule && call_may_access_list_item(&s->request, root))
+    if (!c->idle_rule && may(s, root))
         c->idle_rule = find_idle_quota(n->machine.limit, arena);
 }
 
 static bool may_read_key(void *survey, struct span key)
 {
-    return call_may_access_list_item(&((struct survey *)survey)->request,
-                                     call_acl_resource_for_key(CALL_READ, key));
+    return may(survey, call_acl_resource_for_key(CALL_READ, key));
 }
 
 /* The rotation of a secret is shown to its readers, and any other to root. */
@@ -327,16 +348,17 @@ static void add_rotations(struct survey *s, struct node *n)
     size_t count = 0;
     for (size_t i = 0; i < all.n; i++) {
         struct call_resource needed = { .verb = CALL_ADMIN };
-        struct span name_space, path;
+        struct span name_space = SPAN_NONE, path = SPAN_NONE;
         struct rotation r;
         if (!rotation_read(kv_value(all.items[i]), &r))
             continue;
         if (rotation_get_secret(&r, &name_space, &path))
             needed =
                 call_acl_resource_for_key(CALL_READ, secret_store_key(name_space, path, &n->turn));
-        found[count].name = r.name;
+        found[count] =
+            (struct doctor_rotation){ .name = r.name, .name_space = name_space, .path = path };
         found[count].problem = rotation_find_problem(n, &r, &found[count].action);
-        count += found[count].problem && call_may_access_list_item(&s->request, needed);
+        count += found[count].problem && may(s, needed);
     }
     s->cluster.rotations = found;
     s->cluster.n_rotations = count;
@@ -346,7 +368,7 @@ static void add_failing_lease(struct survey *s, struct node *n)
 {
     struct vault_failing_lease l;
     if (vault_find_failing_lease(n, &n->turn, &l) &&
-        call_may_access_list_item(&s->request, (struct call_resource){ .verb = CALL_ADMIN }))
+        may(s, (struct call_resource){ .verb = CALL_ADMIN }))
         s->cluster.failing_lease = (struct doctor_lease){ l.id, l.account, l.error };
 }
 
@@ -377,7 +399,7 @@ static void add_page_keys(struct survey *s, struct node *n)
         struct span project = project_of_key_account(name);
         struct span record = project_record_key(project, &n->turn);
         if (project.len && may_be_in_a_page(n, found.items[i]) &&
-            call_may_access_list_item(&s->request, call_acl_resource_for_key(CALL_READ, record)))
+            may(s, call_acl_resource_for_key(CALL_READ, record)))
             names[s->cluster.n_page_keys++] = arena_format(
                 &n->turn, "%.*s %.*s", SPAN_ARG(project),
                 SPAN_ARG(span_from(name, project.len + strlen(PROJECT_KEY_SEPARATOR))));
@@ -511,19 +533,29 @@ static void add_ca_and_root_key(struct doctor_cluster *c, struct node *n)
     c->former_ca_end_s = c->ca_rotating ? find_chain_end_s(ca.previous, &n->turn) : 0;
 }
 
-static void respond(struct survey *s)
+/* The NOSPACE alarm is raised only by the first write that is refused. */
+static bool has_reached_quota(struct node *n)
 {
-    struct call *call = s->request.call;
-    struct node *n = call->node;
+    struct gauges g = { 0 };
+    if (!n->params.quota_backend_bytes || replica_is_out_of_space(n) ||
+        replica_is_out_of_disk_or_memory(n))
+        return false;
+    subsystems_collect_gauges(n, &g);
+    return g.nospace != 0;
+}
+
+static void diagnose(struct survey *s, struct doctor_report *report)
+{
+    struct node *n = s->node;
+    struct doctor_reader reader = { may_read_range, s };
     struct doctor_cluster *c = &s->cluster;
     struct doctor_member *self = &c->members[c->self - c->members];
-    struct doctor_report report;
-    struct http_answer answer;
+    c->for_root = may(s, (struct call_resource){ .verb = CALL_ADMIN });
     doctor_collect_facts(n, &n->state.doctor->history, &self->facts, &self->tls_fault);
     self->backups_leave = backups_leave_member(n);
     self->backup_fault.why = backups_explain_overdue(n, &n->turn, &self->backup_fault.newest_s);
-    /* The reason can quote the output of backup-command, so only root gets it. */
-    if (!call_may_access_list_item(&s->request, (struct call_resource){ .verb = CALL_ADMIN }))
+    /* The reason can quote the output of backup-command, so only root's own request gets it. */
+    if (!c->for_root || !s->request.call)
         for (size_t i = 0; i < c->n_members; i++)
             c->members[i].backup_fault.why = SPAN("");
     self->bad_seal_file = seal_has_bad_key_file(n);
@@ -534,6 +566,7 @@ static void respond(struct survey *s)
     c->now_ms = loop_wall_ms(n->loop);
     c->leader = replica_leader_id(n);
     c->self_refuses_writes = replica_is_out_of_space(n);
+    c->self_over_quota = has_reached_quota(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->change_pending = reconfigure_is_pending(n);
     c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);
@@ -541,7 +574,7 @@ static void respond(struct survey *s)
     c->held = replica_version_is_held(n);
     c->clock = replica_clock_state(n);
     c->revision = kv_revision(n->machine.kv);
-    c->auth_enabled = s->request.auth_enabled;
+    c->auth_enabled = auth_enabled(n->machine.auth);
     c->unusable_dns_user = dns_lacks_user(n) ? n->params.dns_user : NULL;
     c->copy = node_is_copy(n);
     c->forced = n->params.force_new_cluster;
@@ -556,7 +589,17 @@ static void respond(struct survey *s)
     add_page_keys(s, n);
     add_regions(s, n, &n->turn);
     add_ca_and_root_key(c, n);
-    doctor_run_diagnostics(c, &n->turn, &report);
+    capacity_list_uses(n, n->state.doctor->capacity, reader, c);
+    doctor_run_diagnostics(c, &n->turn, report);
+    doctor_check_services(n, reader, report);
+}
+
+static void respond(struct survey *s)
+{
+    struct call *call = s->request.call;
+    struct doctor_report report;
+    struct http_answer answer;
+    diagnose(s, &report);
     struct jsonw *w = http_begin_json_response(&call->arena);
     doctor_write_report_json(&report, w);
     http_finish_json_response(w, 200, &call->arena, &answer);
@@ -575,10 +618,9 @@ static void run(struct call_request *request)
         query_members(s);
 }
 
-static void end_survey(struct call_request *request)
+static void end_survey(struct survey *s)
 {
-    struct survey *s = request->context;
-    struct node *n = request->call->node;
+    struct node *n = s->node;
     struct doctor *d = n->state.doctor;
     if (!s->id)
         return;
@@ -587,6 +629,11 @@ static void end_survey(struct call_request *request)
     while (d->surveys.items[i] != s)
         i++;
     d->surveys.items[i] = d->surveys.items[--d->surveys.n];
+}
+
+static void gone(struct call_request *request)
+{
+    end_survey(request->context);
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -599,10 +646,12 @@ static void refused(struct call_request *request, enum err e)
  * during an overload. */
 void doctor_handle_rest(struct call *call)
 {
-    static const struct call_ops ops = { .run = run, .refused = refused, .gone = end_survey };
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct survey *s = ARENA_NEW(&call->arena, struct survey);
     memset(s, 0, sizeof(*s));
+    s->node = call->node;
+    s->arena = &call->arena;
     s->request = (struct call_request){ .ops = &ops,
                                         .context = s,
                                         .resources = &any_user,
@@ -618,6 +667,12 @@ static void on_tick(struct node *n)
 {
     doctor_sample_metrics_and_check_certs(n, &n->state.doctor->history);
     doctor_compare_seals(n, &n->state.doctor->history);
+    capacity_tick(n, n->state.doctor->capacity);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    g->quotas_full = (double)capacity_count_full_quotas(n);
 }
 
 static bool open_subsystem(struct node *n)
@@ -626,6 +681,7 @@ static bool open_subsystem(struct node *n)
     /* Request IDs start at a random value, so that a late reply to a request from before this
      * member's restart matches no new request. */
     n->state.doctor->last_id = loop_random() >> 1;
+    n->state.doctor->capacity = capacity_open(n);
     n->state.defers_to_unsealed = true; /* until the first tick knows better */
     return true;
 }
@@ -633,6 +689,7 @@ static bool open_subsystem(struct node *n)
 static void close_subsystem(struct node *n)
 {
     CHECK(n->state.doctor->surveys.n == 0);
+    capacity_close(n, n->state.doctor->capacity);
     VEC_CLOSE(&n->state.doctor->surveys, &n->alloc);
     mem_free(&n->alloc, n->state.doctor, sizeof(*n->state.doctor));
 }
@@ -643,4 +700,5 @@ const struct subsystem doctor_subsystem = { .name = "doctor",
                                             .runs_while_loading = true,
                                             .iteration = on_iteration,
                                             .tick = on_tick,
+                                            .measure = measure,
                                             .frame = on_frame };

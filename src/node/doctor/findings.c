@@ -19,6 +19,12 @@ struct doctor_finding *doctor_add(struct doctor_report *r, enum doctor_check che
     return *at = f;
 }
 
+struct doctor_finding *doctor_about(struct span subject, struct doctor_finding *f)
+{
+    f->subject = subject;
+    return f;
+}
+
 void doctor_add_gap(struct doctor_report *r, unsigned checks, const struct doctor_member *m,
                     const char *reason)
 {
@@ -36,7 +42,7 @@ void doctor_block_writes(struct doctor_report *r, const struct doctor_finding *f
     r->local_keys_writable = false;
 }
 
-const char *doctor_format_duration(struct doctor_report *r, int64_t ms)
+const char *doctor_format_duration(const struct doctor_report *r, int64_t ms)
 {
     static const struct {
         const char *name;
@@ -49,9 +55,13 @@ const char *doctor_format_duration(struct doctor_report *r, int64_t ms)
     return arena_format(r->arena, "%.1f seconds", (double)ms / 1000);
 }
 
-const char *doctor_format_size(struct doctor_report *r, uint64_t bytes)
+const char *doctor_format_size(const struct doctor_report *r, uint64_t bytes)
 {
     bool large = bytes >= 1 << 30;
+    if (bytes < 1 << 10)
+        return arena_format(r->arena, "%u B", (unsigned)bytes);
+    if (bytes < 1 << 20)
+        return arena_format(r->arena, "%.1f KiB", (double)bytes / (1 << 10));
     return arena_format(r->arena, "%.1f %s", (double)bytes / (large ? 1 << 30 : 1 << 20),
                         large ? "GiB" : "MiB");
 }

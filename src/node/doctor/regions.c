@@ -40,6 +40,7 @@ static void check_regions(struct doctor_report *r)
                                        "This region needs attention (%.*s)", SPAN_ARG(a->kind));
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
+        f->subject = ARENA_JOIN(r->arena, a->kind, SPAN(" "), a->region);
         /* A region that is cut off also misses the home, but its own alarm gives the cause. */
         if (blocks_writes(c, a->kind) &&
             (!r->unwritable || (r->local_keys_writable && !span_is(a->kind, "home_away")))) {
@@ -54,13 +55,16 @@ static void check_regions(struct doctor_report *r)
         if (c->region_removed || region_is_away(c, o->name))
             continue;
         if (o->lag_ms > REGION_LAG_MS_MAX)
-            doctor_add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
-                       "This region is %s behind region %.*s", doctor_format_duration(r, o->lag_ms),
-                       SPAN_ARG(o->name))
+            doctor_about(o->name,
+                         doctor_add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
+                                    "This region is %s behind region %.*s",
+                                    doctor_format_duration(r, o->lag_ms), SPAN_ARG(o->name)))
                 ->action = "Check the link between them: confman region status";
         if (o->overdue)
-            doctor_add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
-                       "Region %.*s is more than 10 seconds behind this region", SPAN_ARG(o->name))
+            doctor_about(o->name,
+                         doctor_add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
+                                    "Region %.*s is more than 10 seconds behind this region",
+                                    SPAN_ARG(o->name)))
                 ->action = "It may serve old data. Check the link with confman region status "
                            "(column UNCONFIRMED), and run confman doctor in that region.";
     }
@@ -114,8 +118,10 @@ static void check_shared_data(struct doctor_report *r)
             "confman region recover. Restore or discard the rest: confman region conflicts";
     for (size_t i = 0; i < c->n_sole_prefixes; i++) {
         const struct doctor_sole_prefix *p = &c->sole_prefixes[i];
-        doctor_add(r, DOCTOR_REGIONS, p->removed.len ? DOCTOR_WARNING : DOCTOR_ADVICE, NULL,
-                   "Only region %.*s holds %.*s", SPAN_ARG(p->holder), SPAN_ARG(p->prefix))
+        doctor_about(p->prefix,
+                     doctor_add(r, DOCTOR_REGIONS, p->removed.len ? DOCTOR_WARNING : DOCTOR_ADVICE,
+                                NULL, "Only region %.*s holds %.*s", SPAN_ARG(p->holder),
+                                SPAN_ARG(p->prefix)))
             ->action = p->removed.len
                            ? arena_format(r->arena,
                                           "%.*s had a copy, but was removed. Bring it back with "

@@ -21,7 +21,14 @@ static const char *const check_names[DOCTOR_CHECKS] = {
     [DOCTOR_GUARDS] = "guards",
     [DOCTOR_FLAGS] = "flags",
     [DOCTOR_ROTATIONS] = "rotations",
+    [DOCTOR_LIMITS] = "limits",
+    [DOCTOR_SERVICES] = "services",
 };
+
+const char *doctor_check_name(enum doctor_check check)
+{
+    return check_names[check];
+}
 
 static void write_checks(struct jsonw *w, const char *name, unsigned checks)
 {
@@ -69,6 +76,10 @@ static void write_finding(const struct doctor_finding *f, struct jsonw *w)
     jsonw_put_string(w, "severity", severities[f->severity]);
     if (f->member)
         jsonw_put_string(w, "member", f->member->name);
+    if (f->workload)
+        jsonw_put_string(w, "scope", "workload");
+    jsonw_put_text_if_set(w, "service", f->service);
+    jsonw_put_text_if_set(w, "namespace", f->name_space);
     jsonw_put_bool_if_set(w, "repeats", f->repeats);
     jsonw_put_string(w, "title", f->title);
     jsonw_put_string(w, "action", f->action);
@@ -77,12 +88,57 @@ static void write_finding(const struct doctor_finding *f, struct jsonw *w)
     jsonw_object_end(w);
 }
 
+/* Returns what follows the word "writes". */
+static const char *describe_writes(const struct doctor_report *r)
+{
+    if (r->local_keys_writable)
+        return "of local keys work, but some or all shared keys cannot be written here";
+    if (r->unwritable)
+        return "through this member fail";
+    return r->cluster->some_quota_is_full ? "work, except where a quota is full" : "work";
+}
+
+/* Returns the heading of a report without problems. */
+static const char *summarize(const struct doctor_report *r)
+{
+    if (r->empty_services)
+        return arena_format(r->arena, "%zu service%s no instance", r->empty_services,
+                            r->empty_services == 1 ? " has" : "s have");
+    return r->gaps || !r->cluster->for_root ? "No problems in what you can see" : "All is well";
+}
+
+/* The command line and the web UI show these words, and draw no conclusions of their own. */
+static void write_verdict(const struct doctor_report *r, struct jsonw *w)
+{
+    const char *writes = describe_writes(r), *summary = summarize(r);
+    const char *verdict = "The cluster is healthy.";
+    size_t problems = 0;
+    bool unhealthy = r->unwritable;
+    for (const struct doctor_finding *f = r->findings; f; f = f->next) {
+        problems += f->severity != DOCTOR_ADVICE && !f->repeats;
+        unhealthy = unhealthy || (f->severity != DOCTOR_ADVICE && !f->workload);
+    }
+    if (problems) {
+        summary = arena_format(r->arena, "%zu problem%s", problems, problems == 1 ? "" : "s");
+        verdict = arena_format(r->arena, "%s%s. Writes %s.", summary,
+                               unhealthy ? "" : ", but none with the cluster itself", writes);
+    } else if (r->empty_services) {
+        verdict = arena_format(r->arena, "No problems found, but %s.", summary);
+    } else if (r->gaps) {
+        verdict = "No problems found, but some checks could not be made.";
+    }
+    jsonw_put_string(w, "status", unhealthy ? "problems" : r->gaps ? "incomplete" : "healthy");
+    jsonw_put_string(w, "summary", summary);
+    jsonw_put_string(w, "verdict", verdict);
+    jsonw_put_string(
+        w, "writes",
+        arena_format(r->arena, "%s %s.", r->unwritable ? "Writes" : "Reads and writes", writes));
+}
+
 void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
 {
     unsigned passed = (1u << DOCTOR_CHECKS) - 1;
-    const char *without_problems = r->gaps ? "incomplete" : "healthy";
-    bool problems = r->findings && r->findings->severity != DOCTOR_ADVICE;
-    jsonw_put_string(w, "status", problems ? "problems" : without_problems);
+    write_verdict(r, w);
     jsonw_put_bool(w, "cluster_ca", r->cluster->has_ca);
     jsonw_put_bool(w, "writable", !r->unwritable);
     if (r->unwritable)
@@ -95,6 +151,7 @@ void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
     for (size_t i = 0; i < r->cluster->n_members; i++)
         write_member(r, &r->cluster->members[i], w);
     jsonw_array_end(w);
+    doctor_write_limits_json(r, w);
     jsonw_put_array(w, "findings");
     for (const struct doctor_finding *f = r->findings; f; f = f->next) {
         write_finding(f, w);

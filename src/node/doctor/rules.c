@@ -10,9 +10,6 @@
 enum {
     LAG_ENTRIES_MAX = 1000,
     CLOCK_SKEW_MS_MAX = 1000,
-    /* A finding is reported when this percentage of the store's size limit, or of the file
-     * descriptor limit, is in use. */
-    FULL_PERCENT = 80,
     SYNC_MS_MAX = 250,
     ELECTIONS_MAX = 3,
     SINK_LAG_MS_MAX = 30000,
@@ -24,6 +21,18 @@ enum {
 #define MEMBER_CHECKS                                                                              \
     (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
      1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION)
+
+static struct doctor_finding *local(struct doctor_finding *f)
+{
+    f->local = true;
+    return f;
+}
+
+static struct doctor_finding *shared(struct doctor_finding *f)
+{
+    f->shared = true;
+    return f;
+}
 
 /* ---- quorum, members and versions ---- */
 
@@ -176,14 +185,15 @@ static void check_versions(struct doctor_report *r)
         bool other_release = m->reported && !span_equal(m->facts.release, self->facts.release);
         all_same = all_same && m->version == self->version;
         if (m->version && m->version != self->version)
-            doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
-                       "Mixed versions: %s supports cluster version %u, and %s version %u", m->name,
-                       m->version, self->name, self->version)
+            shared(doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                              "Mixed versions: %s supports cluster version %u, and %s version %u",
+                              m->name, m->version, self->name, self->version))
                 ->action = "Finish the upgrade. New features stay off until all members have them.";
         else if (other_release)
-            doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
-                       "Mixed versions: %s runs confman %.*s, and %s runs %.*s", m->name,
-                       SPAN_ARG(m->facts.release), self->name, SPAN_ARG(self->facts.release))
+            shared(doctor_add(r, DOCTOR_VERSIONS, DOCTOR_WARNING, m,
+                              "Mixed versions: %s runs confman %.*s, and %s runs %.*s", m->name,
+                              SPAN_ARG(m->facts.release), self->name,
+                              SPAN_ARG(self->facts.release)))
                 ->action = "Finish the upgrade.";
     }
     /* The leader's --hold-level is not known here, but it shows in a version that stays behind. */
@@ -222,6 +232,12 @@ static void check_alarms(struct doctor_report *r)
                               "confman alarm disarm";
         doctor_block_writes(r, f);
     }
+    if (c->self_over_quota && !alarm_any(c->alarms, ALARM_NOSPACE)) {
+        struct doctor_finding *f = doctor_add(r, DOCTOR_SPACE, DOCTOR_ERROR, c->self,
+                                              "The store has reached --quota-backend-bytes");
+        shared(f)->action = "Delete keys and compact, or raise that setting.";
+        doctor_block_writes(r, f);
+    }
 }
 
 static void check_space(struct doctor_report *r, const struct doctor_member *m)
@@ -243,7 +259,7 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
             "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
             doctor_format_size(r, f->disk_free_bytes), doctor_format_size(r, f->store_bytes),
             doctor_format_size(r, f->store_bytes_max));
-        x->action = disk_low && percent < FULL_PERCENT ? end_nospace : shrink;
+        x->action = disk_low && percent < DOCTOR_FULL_PERCENT ? end_nospace : shrink;
         bool everywhere = m->id == c->leader || v.reachable < v.needed + v.full;
         bool here = m == c->self && c->self_refuses_writes;
         if (here && !everywhere)
@@ -257,7 +273,7 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
         doctor_add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The disk of %s has only %s free", m->name,
                    doctor_format_size(r, f->disk_free_bytes))
             ->action = free_disk;
-    if (percent >= FULL_PERCENT)
+    if (percent >= DOCTOR_FULL_PERCENT)
         doctor_add(r, DOCTOR_SPACE, DOCTOR_WARNING, m, "The store of %s is %.0f%% full", m->name,
                    percent)
             ->action = shrink;
@@ -370,11 +386,14 @@ static void check_certificates(struct doctor_report *r, const struct doctor_memb
         bool expired = x->end_s <= now_s;
         if (!expired && will_renew(r->cluster, m, x->end_s))
             continue;
-        doctor_add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
-                   expired ? "The %s expired %s ago" : "The %s expires in %s",
-                   name_certificate(r, m, x),
-                   doctor_format_duration(r, llabs(x->end_s - now_s) * 1000))
-            ->action = advise_on_certificate(r, m, x);
+        const char *name = name_certificate(r, m, x);
+        struct doctor_finding *f =
+            doctor_add(r, DOCTOR_CERTIFICATES, expired ? DOCTOR_ERROR : DOCTOR_WARNING, m,
+                       expired ? "The %s expired %s ago" : "The %s expires in %s", name,
+                       doctor_format_duration(r, llabs(x->end_s - now_s) * 1000));
+        /* The name says whose it is, unless all members have it. */
+        doctor_about(span_text(name), shared(f))->expires_ms = expired ? 0 : x->end_s * 1000;
+        f->action = advise_on_certificate(r, m, x);
     }
 }
 
@@ -413,9 +432,9 @@ static void check_clock_trust(struct doctor_report *r)
 {
     const struct doctor_member *self = r->cluster->self;
     if (r->cluster->clock == CLOCK_JUMPED)
-        doctor_add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
-                   "The clock of %s has jumped, so expiry and scheduled changes are paused",
-                   self->name)
+        local(doctor_add(r, DOCTOR_CLOCKS, DOCTOR_WARNING, self,
+                         "The clock of %s has jumped, so expiry and scheduled changes are paused",
+                         self->name))
             ->action = "If the time is wrong, set the clock within 10 minutes of the jump. If it "
                        "is right, wait that long or restart the member.";
     else if (r->cluster->clock == CLOCK_DISPUTED)
@@ -451,7 +470,7 @@ static void check_load(struct doctor_report *r, const struct doctor_member *m)
             "least %llu)",
             m->name, (unsigned long long)f->audit_dropped)
             ->action = "Check the disk or the reader that --audit-log is written to.";
-    if (f->files_max && (double)f->files * 100 > (double)f->files_max * FULL_PERCENT)
+    if (f->files_max && (double)f->files * 100 > (double)f->files_max * DOCTOR_FULL_PERCENT)
         doctor_add(r, DOCTOR_LOAD, DOCTOR_WARNING, m, "%s uses %llu of its %llu file descriptors",
                    m->name, (unsigned long long)f->files, (unsigned long long)f->files_max)
             ->action = "Raise the limit (ulimit -n, or LimitNOFILE with systemd).";
@@ -578,8 +597,9 @@ static void check_dns_user(struct doctor_report *r)
                    "DNS refuses all queries, because dns-user is not set")
             ->action = "With authentication, queries run as that user. See docs/services/dns.md.";
     else if (user)
-        doctor_add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
-                   "DNS refuses all queries, because its dns-user %s is missing or disabled", user)
+        local(doctor_add(r, DOCTOR_AUTHENTICATION, DOCTOR_WARNING, NULL,
+                         "DNS refuses all queries, because its dns-user %s is missing or disabled",
+                         user))
             ->action = arena_format(
             r->arena, "Run: confman role grant dns --services default --verbs read && confman %s",
             span_starts(span_text(user), SPAN("service:"))
@@ -637,12 +657,12 @@ static void check_backups(struct doctor_report *r)
                                2 * (double)f->backup_interval_s;
     }
     if (known && leader->facts.backup_overdue)
-        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue")->action =
-            explain_overdue(r, leader);
+        shared(doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader, "The backup is overdue"))
+            ->action = explain_overdue(r, leader);
     else if (any && known && !has_backups(&leader->facts))
-        doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
-                   "No backups are written, because the leader %s has no backup directory",
-                   leader->name)
+        shared(doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, leader,
+                          "No backups are written, because the leader %s has no backup directory",
+                          leader->name))
             ->action = "Set --backup-dir on every member.";
     else if (lacking)
         doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s",
@@ -696,8 +716,8 @@ static void check_rotations(struct doctor_report *r)
 {
     for (size_t i = 0; i < r->cluster->n_rotations; i++) {
         const struct doctor_rotation *x = &r->cluster->rotations[i];
-        doctor_add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL, "The rotation of %.*s %s",
-                   SPAN_ARG(x->name), x->problem)
+        doctor_about(x->name, doctor_add(r, DOCTOR_ROTATIONS, DOCTOR_WARNING, NULL,
+                                         "The rotation of %.*s %s", SPAN_ARG(x->name), x->problem))
             ->action = x->action;
     }
 }
@@ -725,18 +745,21 @@ static void check_sinks(struct doctor_report *r)
         const struct doctor_sink *s = &c->sinks[i];
         const char *name = arena_text(r->arena, s->name);
         if (span_is(s->state, "stopped"))
-            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is stopped", name)
+            doctor_about(s->name, doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL,
+                                             "The sink %s is stopped", name))
                 ->action =
                 arena_format(r->arena,
                              "Start it; if members run it, their logs say why it ended. If it is "
                              "no longer needed: confman sink delete %s",
                              name);
         else if (span_is(s->state, "failing"))
-            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is failing", name)
+            doctor_about(s->name, doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL,
+                                             "The sink %s is failing", name))
                 ->action = "Check its target. To see the error: confman sink list";
         else if (s->lag_ms > SINK_LAG_MS_MAX)
-            doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL, "The sink %s is %s behind", name,
-                       doctor_format_duration(r, s->lag_ms))
+            doctor_about(s->name, doctor_add(r, DOCTOR_SINKS, DOCTOR_WARNING, NULL,
+                                             "The sink %s is %s behind", name,
+                                             doctor_format_duration(r, s->lag_ms)))
                 ->action = "Check the load on its target. To see its progress: confman sink list";
     }
 }
@@ -756,14 +779,14 @@ static void check_recovery(struct doctor_report *r)
 {
     const struct doctor_cluster *c = r->cluster;
     if (c->self->advertised)
-        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self,
-                   "%s advertises %s, but is registered at %s", c->self->name, c->self->advertised,
-                   c->self->peer)
+        local(doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self,
+                         "%s advertises %s, but is registered at %s", c->self->name,
+                         c->self->advertised, c->self->peer))
             ->action = "Run confman member update, or correct advertise-peer and restart the "
                        "member. See docs/runbooks/move-member.md";
     if (c->forced)
-        doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self, "%s runs with --force-new-cluster",
-                   c->self->name)
+        local(doctor_add(r, DOCTOR_MEMBERS, DOCTOR_WARNING, c->self,
+                         "%s runs with --force-new-cluster", c->self->name))
             ->action = "Remove that setting and restart the member. It acts only once, and cannot "
                        "be used again until the member has started without it.";
     FOR_MEMBERS(m, c)
@@ -816,7 +839,11 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
         doctor_check_regions(out);
     }
     check_guards(out);
+    /* Their titles are lists of flags, but each kind has its own action. */
     for (const struct doctor_finding *f = c->flags; f; f = f->next)
-        doctor_add(out, f->check, f->severity, NULL, "%s", f->title)->action = f->action;
+        doctor_about(span_text(f->action),
+                     doctor_add(out, f->check, f->severity, NULL, "%s", f->title))
+            ->action = f->action;
+    doctor_check_limits(out);
     doctor_group_findings(out);
 }

@@ -5,9 +5,11 @@
 #include "core/clock/clock.h"
 #include "core/alarm/alarm.h"
 #include "link/peer/peer.h"
+#include "node/doctor/trend.h"
 #include "wire/json/json.h"
 
 enum { DOCTOR_CERTIFICATE_WARNING_S = 14 * 86400, DOCTOR_CERTIFICATE_KINDS = 5 };
+enum { DOCTOR_FULL_PERCENT = 80 }; /* A limit gets a finding when this much of it is in use. */
 
 enum doctor_check {
     DOCTOR_QUORUM,
@@ -28,6 +30,8 @@ enum doctor_check {
     DOCTOR_GUARDS,
     DOCTOR_ROTATIONS,
     DOCTOR_FLAGS,
+    DOCTOR_LIMITS,
+    DOCTOR_SERVICES,
     DOCTOR_CHECKS
 };
 
@@ -39,6 +43,34 @@ enum doctor_state {
     DOCTOR_UP,
     DOCTOR_DOWN,
     DOCTOR_UNSTARTED, /* the member was added, but has never connected */
+};
+
+/* The values below DOCTOR_MEMBER_LIMITS are the `kind` of a USE frame. */
+enum doctor_use_kind {
+    DOCTOR_USE_STORE,
+    DOCTOR_USE_DISK,
+    DOCTOR_USE_CONNECTIONS,
+    DOCTOR_MEMBER_LIMITS = 5,
+    DOCTOR_USE_CLUSTER,
+    DOCTOR_USE_QUOTA,
+};
+
+/* The use of one limit. A disk's size is not ours alone, so its limit is 0, and its use is its free
+ * bytes, negated. */
+struct doctor_use {
+    enum doctor_use_kind kind;
+    const char *name;
+    struct span prefix;                 /* of a quota */
+    const struct doctor_member *member; /* the fullest one, if each member has this limit */
+    int64_t used, limit;
+    bool bytes, full;
+    struct trend_summary trend;
+};
+
+/* Whom a report is for. `end` is empty for a single key. */
+struct doctor_reader {
+    bool (*may_read)(void *context, struct span key, struct span end);
+    void *context;
 };
 
 struct doctor_member {
@@ -62,6 +94,7 @@ struct doctor_member {
     bool reported; /* the member has sent its facts, so the fields below are set */
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
+    struct peer_use uses[DOCTOR_MEMBER_LIMITS]; /* `id` is 0 in those that it has not sent */
     bool bad_seal_file;
     bool dir_copied;    /* its data directory was copied or moved, and not confirmed */
     bool backups_leave; /* its scheduled backups go to another machine */
@@ -78,6 +111,7 @@ struct doctor_sink {
 
 struct doctor_rotation {
     struct span name;
+    struct span name_space, path; /* of its secret; empty if it has none */
     const char *problem, *action;
 };
 
@@ -102,6 +136,11 @@ struct doctor_cluster {
     const struct doctor_member *self;
     uint64_t leader;          /* the leader's ID as known to the local member, or 0 */
     bool self_refuses_writes; /* the local member refuses writes for lack of space */
+    bool self_over_quota;     /* it refuses them at --quota-backend-bytes, with or without alarm */
+    bool for_root;            /* the report leaves nothing out for lack of permission */
+    bool some_quota_is_full;  /* also if the reader may not see which */
+    const struct doctor_use *uses;
+    size_t n_uses;
     /* True if a quorum exists, as proven by a read index obtained during this request. */
     bool quorum_confirmed;
     bool change_pending; /* the newest membership is not committed */
@@ -175,7 +214,16 @@ struct doctor_finding {
      * `kind` is the title's format. A rule that can find several objects names one in `subject`. */
     const char *kind;
     struct span subject;
-    int64_t since_ms; /* 0 if unknown */
+    /* The problem is with what the cluster holds, such as a service or a team's quota. It does not
+     * make the cluster unhealthy, unless it stops all writes. */
+    bool workload;
+    struct span service, name_space; /* the service that it is about, or empty */
+    /* These are for watch.c. */
+    bool shared;        /* `member` is no part of the problem's identity */
+    bool local;         /* only the member itself can find it */
+    bool untold;        /* it is no news for notification targets */
+    int64_t expires_ms; /* of the certificate that it warns about, or 0 */
+    int64_t since_ms;   /* 0 if unknown */
     struct doctor_finding *next;
 };
 
@@ -192,6 +240,8 @@ struct doctor_report {
     struct arena *arena;
     struct doctor_finding *findings; /* the most severe first */
     struct doctor_gap *gaps;
+    unsigned unnamed;       /* the checks that have found more problems than they name */
+    size_t empty_services;  /* They are only advice, but not all is well. */
     const char *unwritable; /* why writes fail, or NULL */
     /* True if only writes to keys shared between regions fail, and other keys can still be
      * written. */
@@ -220,17 +270,21 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
 __attribute__((format(printf, 5, 6))) struct doctor_finding *
 doctor_add(struct doctor_report *r, enum doctor_check check, enum doctor_severity severity,
            const struct doctor_member *m, const char *title, ...);
+/* Sets the finding's subject, and returns the finding. */
+struct doctor_finding *doctor_about(struct span subject, struct doctor_finding *f);
 void doctor_add_gap(struct doctor_report *r, unsigned checks, const struct doctor_member *m,
                     const char *reason);
 /* Makes the finding the reason why writes fail, unless there is one already. */
 void doctor_block_writes(struct doctor_report *r, const struct doctor_finding *f);
-const char *doctor_format_duration(struct doctor_report *r, int64_t ms);
-const char *doctor_format_size(struct doctor_report *r, uint64_t bytes);
+const char *doctor_format_duration(const struct doctor_report *r, int64_t ms);
+const char *doctor_format_size(const struct doctor_report *r, uint64_t bytes);
 const struct doctor_member *doctor_find_member(const struct doctor_cluster *c, uint64_t id);
 
 /* ---- the other files of rules ---- */
 
 void doctor_check_regions(struct doctor_report *r);
+void doctor_check_limits(struct doctor_report *r);
+void doctor_write_limits_json(const struct doctor_report *r, struct jsonw *w);
 
 /* ---- group.c ---- */
 
@@ -240,6 +294,7 @@ void doctor_group_findings(struct doctor_report *r);
 
 /* ---- report.c ---- */
 
+const char *doctor_check_name(enum doctor_check check);
 /* Writes the JSON fields of the report that `confman doctor` requests. */
 void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w);
 /* True if a certificate that expires at end_s is close enough to expiry for a warning. `f` holds

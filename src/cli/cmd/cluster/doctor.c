@@ -18,13 +18,12 @@ static void print_report(const json_t *report)
 {
     const json_t *gaps = json_object_get(report, "not_checked"), *item;
     const json_t *passed = json_object_get(report, "passed");
-    size_t i, problems = 0;
+    size_t i;
     json_array_foreach(json_object_get(report, "findings"), i, item)
     {
         const char *severity = jsonr_get_string(item, "severity");
         if (jsonr_get_bool(item, "repeats"))
             continue;
-        problems += strcmp(severity, "advice") != 0;
         printf("%-12s ", terminal_escape_single_line(severity));
         printf("%s\n", terminal_escape_single_line(jsonr_get_string(item, "title")));
         printf("%-12s %s\n", "", terminal_escape_single_line(jsonr_get_string(item, "action")));
@@ -42,16 +41,8 @@ static void print_report(const json_t *report)
         print_list(passed);
         puts("");
     }
-    if (problems)
-        printf("\n%zu problem%s. Writes %s.\n", problems, problems == 1 ? "" : "s",
-               jsonr_get_bool(report, "writable") ? "work"
-               : jsonr_get_bool(report, "local_keys_writable")
-                   ? "of local keys work, but some or all shared keys cannot be written here"
-                   : "through this member fail");
-    else if (json_array_size(gaps))
-        puts("\nNo problems found, but some checks could not be made.");
-    else
-        puts("\nThe cluster is healthy.");
+    const char *last = json_object_get(report, "verdict") ? "verdict" : "status";
+    printf("\n%s\n", terminal_escape_single_line(jsonr_get_string(report, last)));
 }
 
 /* Builds a minimal report, for when the caller cannot log in or the member is not ready to produce
@@ -63,10 +54,11 @@ static json_t *report_only(const char *reason)
         action = "Check that most members run, and try another one with --endpoint. For a full "
                  "report, add --user. The steps in "
                  "docs/runbooks/lost-quorum.md need no login.";
-    return json_pack("{s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",
-                     "status", "problems", "writable", false, "unwritable_reason", reason,
-                     "members", "findings", "check", "writes", "severity", "error", "title", reason,
-                     "action", action, "not_checked", "checks", "everything else", "reason",
+    return json_pack("{s:s, s:s, s:b, s:s, s:[], s:[{s:s, s:s, s:s, s:s}], s:[{s:[s], s:s}], s:[]}",
+                     "status", "problems", "verdict", "1 problem. Writes through this member fail.",
+                     "writable", false, "unwritable_reason", reason, "members", "findings", "check",
+                     "writes", "severity", "error", "title", reason, "action", action,
+                     "not_checked", "checks", "everything else", "reason",
                      "the server refused the request", "passed");
 }
 
@@ -115,8 +107,10 @@ const struct cli_command doctor_command = {
     .name = "doctor",
     .group = GROUP_OPERATIONS,
     .summary = "find problems and say what to do",
-    .text = "check all members of the cluster, even without a quorum. Exits with 0 if the cluster "
-            "is healthy, 1 for errors or warnings, and 4 if some checks could not be made",
+    .text =
+        "check all members of the cluster, even without a quorum. Exits with 0 if the cluster "
+        "is healthy, 1 for errors or warnings about it, and 4 if some checks could not be made. A "
+        "service that is down or a team's full quota is listed, but leaves the exit status alone",
     .example = "confman doctor --json",
     .verbs = doctor_verbs,
 };

@@ -20,15 +20,44 @@ static void print_members(const json_t *report)
                 health_add_member_cells_to_table);
 }
 
-static void print_summary(const struct pb_status_response *r, const json_t *report)
+/* The server says which limits are worth a line. */
+static void print_limits(const struct options *o, const json_t *report, bool tty)
+{
+    static const struct column columns[] = {
+        { "LIMIT", "limit                %s:", .field = "name" },
+        { "USE", " %s", .field = "use" },
+        { "MEMBER", " on %s", .field = "member", .optional = true },
+        { "TREND", "; trend: %s", .field = "trend" },
+        { 0 },
+    };
+    const json_t *limits = json_object_get(report, "limits"), *item;
+    size_t i;
+    if (!json_array_size(limits))
+        return;
+    if (tty)
+        puts("");
+    struct table *t = table_open(columns, NULL);
+    json_array_foreach(limits, i, item)
+    {
+        if (jsonr_get_bool(item, "notable") || option_flag(o, "all"))
+            table_end_row(t, item);
+    }
+    table_close(t);
+}
+
+static void print_summary(const struct options *o, const struct pb_status_response *r,
+                          const json_t *report)
 {
     const json_t *members = json_object_get(report, "members"), *m;
     size_t i, up = 0;
     json_array_foreach(members, i, m) up += span_is(SPAN("up"), health_member_state(m));
     print_members(report);
+    print_limits(o, report, true);
     printf("\n%zu of %zu members are up; revision %lld, %.1f MB stored\n", up,
            json_array_size(members), jsonr_get_integer(report, "revision"),
            (double)r->db_size / 1e6);
+    if (json_object_get(report, "verdict"))
+        printf("%s\n", terminal_escape_single_line(jsonr_get_string(report, "verdict")));
     if (jsonr_get_bool(report, "copy"))
         printf("This cluster is a test copy, and contacts no other system.\n");
 }
@@ -65,6 +94,10 @@ static void print_fields(const struct options *o, const struct pb_status_respons
             printf("%-20s %s\n", "copy", "this cluster is a test copy");
         if (report)
             print_members(report);
+        print_limits(o, report, false);
+        if (json_object_get(report, "verdict"))
+            printf("%-20s %s\n", "verdict",
+                   terminal_escape_single_line(jsonr_get_string(report, "verdict")));
         return;
     }
     buf_open(&b, &cli_heap);
@@ -82,6 +115,10 @@ static void print_fields(const struct options *o, const struct pb_status_respons
             jsonw_put_bool(&w, "copy", true);
         jsonw_put_raw(&w, "members", buf_all(&members));
         buf_close(&members);
+        json_t *more = json_pack("{s:O*, s:O*}", "verdict", json_object_get(report, "verdict"),
+                                 "limits", json_object_get(report, "limits"));
+        jsonw_put_members(&w, more);
+        json_decref(more);
     }
     jsonw_object_end(&w);
     print_json(&b);
@@ -152,7 +189,7 @@ static int run_status(const struct options *o, struct arena *arena)
         return reason ? fail_unwritable(reason) : status;
     }
     if (report && !o->json && terminal_stdout_is_tty())
-        print_summary(&r, report);
+        print_summary(o, &r, report);
     else
         print_fields(o, &r, report);
     const char *reason = why_unwritable(o, &r, report, arena);
@@ -165,8 +202,11 @@ static int run_status(const struct options *o, struct arena *arena)
 
 /* ---- confman status ---- */
 
+static const struct cli_option opt_all = { "all", OPTION_FLAG,
+                                           .text = "also show the limits that are far from full" };
+
 static const struct cli_verb status_verbs[] = {
-    { "", VERB_READS, .run = run_status },
+    { "", VERB_READS, .run = run_status, .options = { &opt_all } },
     { 0 },
 };
 
@@ -174,7 +214,8 @@ const struct cli_command status_command = {
     .name = "status",
     .group = GROUP_OPERATIONS,
     .summary = "show the state of each member",
-    .text = "show each member's role, state, lag, version and free disk space. Exits with 1 if "
+    .text = "show each member's role, state, lag, version and free disk space, and the use of the "
+            "limits with its trend. Exits with 1 if "
             "the cluster cannot accept writes",
     .example = "confman status --output json",
     .verbs = status_verbs,

@@ -1,0 +1,135 @@
+/* The rule of `confman doctor` about services. */
+#include "node/doctor/services.h"
+#include "base/format.h"
+#include "base/text.h"
+#include "core/catalog/browse.h"
+#include "node/call/pipeline.h"
+#include "node/registry/registry.h"
+
+/* From the worst to the best. A service is EMPTY if its instances were deregistered, which may well
+ * be intended, or have been failing for so long that they are hidden. */
+enum state { DOWN, TAKEN_OUT, PARTLY_DOWN, DEGRADED, EMPTY, WELL };
+
+struct found {
+    const struct catalog_service *service;
+    struct span ns;
+    uint32_t critical;
+};
+
+/* The catalog can keep a tombstone for longer than it is news. */
+static bool was_deregistered_lately(struct node *n, struct span ns, const struct catalog_service *s)
+{
+    struct span prefix =
+        ARENA_JOIN(&n->turn, SPAN(CATALOG_SERVICES), ns, SPAN("/"), s->key, SPAN("/"));
+    struct kv_range range = {
+        .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn), .limit = 1, .page = true
+    };
+    struct kv_range_result first;
+    return s->n_tombstones > 1 ||
+           (kv_range(n->machine.kv, &range, &n->turn, &first) == ERR_OK && first.n &&
+            loop_wall_ms(n->loop) - kv_updated_ms(first.items[0]) < CATALOG_TOMBSTONE_MS);
+}
+
+static enum state judge(struct node *n, struct found *x)
+{
+    const struct catalog_service *s = x->service;
+    uint32_t with[CATALOG_STATUSES] = { 0 };
+    if (!s->instances.n)
+        return s->hidden.n || was_deregistered_lately(n, x->ns, s) ? EMPTY : WELL;
+    /* The members' own instances have no record, and the other rules judge them. */
+    for (uint32_t i = 0; i < s->instances.n; i++)
+        if (s->instances.items[i]->record)
+            with[catalog_instance_status(s->instances.items[i])]++;
+    x->critical = with[CATALOG_CRITICAL];
+    if (!with[CATALOG_PASSING] && !with[CATALOG_WARNING])
+        return x->critical ? DOWN : with[CATALOG_MAINTENANCE] ? TAKEN_OUT : WELL;
+    return x->critical ? PARTLY_DOWN : with[CATALOG_WARNING] ? DEGRADED : WELL;
+}
+
+static struct span unescape(struct span name, struct arena *arena)
+{
+    uint8_t *plain = arena_alloc(arena, name.len + 1);
+    struct span text = span_of(plain, percent_decode(name, plain));
+    return utf8_valid(text) ? text : name;
+}
+
+static void report(struct doctor_report *r, enum state state, const struct found *x)
+{
+    static const char *const words[] = { [DOWN] = "is down",
+                                         [TAKEN_OUT] = "has no instance in service",
+                                         [DEGRADED] = "is degraded",
+                                         [EMPTY] = "has no instance" };
+    const struct catalog_service *s = x->service;
+    struct span ns = unescape(x->ns, r->arena);
+    struct span name =
+        s->instances.n ? catalog_service_name(s, r->arena) : unescape(s->key, r->arena);
+    const char *where =
+        span_is(ns, CATALOG_NS) ? "" : arena_format(r->arena, " in %.*s", SPAN_ARG(ns));
+    const char *what = state == PARTLY_DOWN ? arena_format(r->arena, "has %u of %u instances down",
+                                                           x->critical, s->instances.n)
+                                            : words[state];
+    enum doctor_severity severity = state <= TAKEN_OUT ? DOCTOR_ERROR
+                                    : state == EMPTY   ? DOCTOR_ADVICE
+                                                       : DOCTOR_WARNING;
+    struct doctor_finding *f = doctor_add(r, DOCTOR_SERVICES, severity, NULL,
+                                          "The service %.*s%s %s", SPAN_ARG(name), where, what);
+    f->action = state == TAKEN_OUT ? "All its instances are in maintenance, so lookups find none."
+                : state != EMPTY   ? "To see which checks fail: confman service explain"
+                : s->hidden.n      ? "Its instances have been failing for so long that they are "
+                                     "hidden. Start them, or deregister them."
+                                   : "Its last instance was deregistered. If that is intended, "
+                                     "this ends by itself within an hour.";
+    f->workload = true;
+    f->subject = ARENA_JOIN(r->arena, x->ns, SPAN("/"), s->key);
+    f->service = name;
+    f->name_space = ns;
+    /* Failures of single instances are routine, and the lookups avoid them. */
+    f->untold = state == PARTLY_DOWN || state == DEGRADED;
+    r->empty_services += state == EMPTY;
+}
+
+static void report_rest(struct doctor_report *r, size_t count, bool only_empty)
+{
+    struct doctor_finding *f =
+        doctor_add(r, DOCTOR_SERVICES, only_empty ? DOCTOR_ADVICE : DOCTOR_WARNING, NULL,
+                   "%zu more service%s %s", count, count == 1 ? " is" : "s are",
+                   only_empty ? "without an instance" : "down or degraded");
+    f->action = "To see all: confman service list";
+    f->workload = f->untold = true;
+    r->empty_services += only_empty ? count : 0;
+}
+
+void doctor_check_services(struct node *n, struct doctor_reader reader, struct doctor_report *r)
+{
+    const struct catalog *c = registry_get_catalog_if_ready(n);
+    struct found found[WELL][DOCTOR_SERVICES_NAMED_MAX], x = { .ns = SPAN_NONE };
+    size_t counts[WELL] = { 0 }, room = DOCTOR_SERVICES_NAMED_MAX, rest = 0;
+    if (!c) {
+        doctor_add_gap(r, 1u << DOCTOR_SERVICES, NULL, "the service registry is still loading");
+        return;
+    }
+    for (struct span key = SPAN_NONE; (x.service = catalog_seek_service(c, x.ns, key, true, &x.ns));
+         key = x.service->key) {
+        enum state state = judge(n, &x);
+        if (state == WELL)
+            continue;
+        struct call_resource all =
+            registry_service_acl_resource(CALL_READ, x.ns, x.service->key, &n->turn);
+        if (reader.may_read(reader.context, all.key, all.range_end) &&
+            counts[state]++ < DOCTOR_SERVICES_NAMED_MAX)
+            found[state][counts[state] - 1] = x;
+    }
+    for (enum state state = DOWN; state < WELL; state++) {
+        size_t named = counts[state] < room ? counts[state] : room;
+        for (size_t i = 0; i < named; i++)
+            report(r, state, &found[state][i]);
+        room -= named;
+        counts[state] -= named;
+        rest += state == EMPTY ? 0 : counts[state];
+    }
+    if (rest)
+        report_rest(r, rest, false);
+    if (counts[EMPTY])
+        report_rest(r, counts[EMPTY], true);
+    r->unnamed |= counts[DOWN] || counts[TAKEN_OUT] ? 1u << DOCTOR_SERVICES : 0;
+}
