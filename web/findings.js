@@ -1,13 +1,15 @@
 // Turns the findings of /v1/doctor, and the state of clients, into the problems of the overview.
 import { plural, sentence } from "./dom.js";
+import { address } from "./view.js";
 
 /**
  * @typedef {import("./health.js").Problem} Problem
  * @typedef {{check: string, severity: string, title: string, action: string,
- *   since?: string, repeats?: boolean}} Finding
+ *   since?: string, repeats?: boolean, service?: string, namespace?: string}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
  * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
- *   not_checked: Gap[], cluster_ca?: boolean}} Report
+ *   not_checked: Gap[], cluster_ca?: boolean, summary: string, writes: string,
+ *   limits: import("./limits.js").Use[]}} Report
  */
 
 /** @type {Record<string, string>} */
@@ -17,6 +19,7 @@ const VIEW_OF_CHECK = {
   seal: { view: "secrets", action: "See the seal" },
   sinks: { view: "sinks", action: "See sinks" },
   regions: { view: "regions", action: "See regions" },
+  services: { view: "services", action: "See services" },
   guards: { view: "rules", action: "See guards" },
 };
 const QUORUM_RUNBOOK = {
@@ -34,6 +37,11 @@ function toProblem(f) {
     since: f.since,
     about: f.check,
     ...(where && { ...where, href: `#/${where.view}` }),
+    ...(f.service &&
+      f.severity !== "advice" && {
+        href: address("services", { service: f.service, ns: f.namespace }),
+        action: "See instances",
+      }),
     ...(f.check === "quorum" && QUORUM_RUNBOOK),
   };
 }

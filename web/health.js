@@ -4,7 +4,8 @@ import { isSignedOut, onSession, peek, queryOf, who } from "./http.js";
 import { sample } from "./metrics.js";
 import { grantedPrefixes, mayAll } from "./rights.js";
 
-const EVERY_MS = 4000;
+const EVERY_MS = 4000,
+  WAIT_MS = 2000; // for the other reads, before the next check is planned
 
 /**
  * @typedef {object} Problem
@@ -65,47 +66,81 @@ function askClients() {
   return peek(`/v1/deliveries?limit=1${scope}`);
 }
 
-/** @param {Record<string, import("./views.js").Entry>} views */
-async function check(views) {
-  const session = who();
-  const ofViews = Object.entries(views).map(async ([view, { problems, waiting, may }]) => {
+/**
+ * The newest answers of one session. The server's report and the other reads arrive apart, because
+ * those can wait for many seconds while a member hangs, which is when the report matters.
+ * @typedef {{session: object, reading?: boolean, cluster?: any, clients?: any,
+ *   report?: import("./findings.js").Report | null, reachable?: boolean, signedOut?: boolean,
+ *   ofViews?: Problem[], causes?: Map<string, any>}} Answers
+ * @typedef {Record<string, import("./views.js").Entry>} Views
+ */
+
+/** @param {Answers} answers */
+function announce(answers) {
+  const { session, cluster = null, clients = null, report = null, ofViews, causes } = answers;
+  if (session !== who()) return;
+  endedSession = answers.signedOut ? session : null;
+  const all = [
+    ...findings(report, clients, !!answers.reachable, !!answers.signedOut).map((p) => ({
+      ...p,
+      ...causes?.get(p.title),
+    })),
+    // An outage is reported once, not again for each view that it affects.
+    ...(ofViews || []).filter((p) => report?.writable || p.about !== "unchecked"),
+  ];
+  const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
+  if (!ofViews && !problems.length) return; // Good news waits until everything has been read.
+  const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];
+  Object.assign(health, { known: true, cluster, clients, report, problems, notes });
+  for (const f of listeners) f();
+}
+
+/** @type {(views: Views) => Promise<Problem[]>} */
+async function problemsOfViews(views) {
+  const found = Object.entries(views).map(async ([view, { title, problems, waiting, may }]) => {
     if (may && !may()) return [];
     if (waiting) health.waiting[view] = await waiting();
-    const found = problems
-      ? await problems().catch((e) => [
-          {
-            tone: "warn",
-            title: `${views[view].title} could not be checked`,
-            more: e.message,
-            about: "unchecked",
-          },
-        ])
-      : [];
-    return found.map((p) => ({ ...p, view }));
+    const own = await problems?.().catch((e) => [
+      { tone: "warn", title: `${title} could not be checked`, more: e.message, about: "unchecked" },
+    ]);
+    return (own || []).map((p) => ({ ...p, view }));
   });
-  const [cluster, report, clients] = await Promise.all([
-    peek("/v1/cluster"),
-    peek("/v1/doctor"),
-    askClients(),
-    sample(),
-  ]);
+  return (await Promise.all(found)).flat();
+}
+
+/** @type {(views: Views, answers: Answers, reported: Promise<void>) => Promise<void>} */
+async function readTheRest(views, answers, reported) {
+  answers.reading = true;
+  try {
+    const [ofViews, clients] = await Promise.all([problemsOfViews(views), askClients(), sample()]);
+    await reported;
+    const causes = await Promise.all(Object.values(views).map((v) => v.explain?.(answers.report)));
+    const merged = new Map(causes.flatMap((x) => (x ? [...x] : [])));
+    announce(Object.assign(answers, { ofViews, clients, causes: merged }));
+  } finally {
+    answers.reading = false;
+  }
+}
+
+/** @param {Answers} answers */
+async function readReport(answers) {
+  const [cluster, report] = await Promise.all([peek("/v1/cluster"), peek("/v1/doctor")]);
   const [reachable, signedOut] = report
     ? [true, false]
     : await Promise.all([peek("/v1/login").then(Boolean), isSignedOut()]);
-  /** @type {(more: Problem[]) => void} */
-  const announce = (more) => {
-    if (session !== who()) return; // the answers belong to the previous session
-    endedSession = signedOut ? session : null;
-    const all = [...findings(report, clients, reachable, signedOut), ...more];
-    const problems = ["bad", "warn", "hold"].flatMap((tone) => all.filter((p) => p.tone === tone));
-    const notes = [...all.filter((p) => p.tone === "idle"), ...gaps(report)];
-    Object.assign(health, { known: true, cluster, clients, report, problems, notes });
-    for (const f of listeners) f();
-  };
-  if (!cluster || !cluster.leader) announce([]); // the other reads may block without a leader
-  // An outage is reported once, not again for each view that it affects.
-  const found = (await Promise.all(ofViews)).flat();
-  announce(found.filter((p) => report?.writable || p.about !== "unchecked"));
+  announce(Object.assign(answers, { cluster, report, reachable, signedOut }));
+}
+
+/** @type {Answers | undefined} */
+let newest;
+
+/** @param {Views} views */
+async function check(views) {
+  if (newest?.session !== who()) newest = { session: who() };
+  const answers = /** @type {Answers} */ (newest),
+    reported = readReport(answers);
+  const rest = answers.reading ? null : readTheRest(views, answers, reported);
+  await Promise.all([reported, Promise.race([rest, new Promise((done) => setTimeout(done, WAIT_MS))])]);
 }
 
 let wake = () => {},

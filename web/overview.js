@@ -5,6 +5,7 @@ import { firstSteps } from "./first_steps.js";
 import { countProblems, health, onHealth, recheck } from "./health.js";
 import { login, peek, who } from "./http.js";
 import { showJoining } from "./joining.js";
+import { limitsCard } from "./limits.js";
 import * as m from "./metrics.js";
 import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
 import { mayAll } from "./rights.js";
@@ -101,13 +102,7 @@ function checked() {
     ),
     health.clients?.counts && row("Clients", ...clientsState(toneOf("clients"))),
     m.now("confman_disk_free_bytes") !== undefined && [
-      row(
-        "Store",
-        toneOf("space"),
-        plural(m.now("etcd_debugging_mvcc_keys_total"), "key"),
-        bytes(m.now("etcd_mvcc_db_total_size_in_bytes")),
-      ),
-      row("Disk", toneOf("space"), `${bytes(m.now("confman_disk_free_bytes"))} free`),
+      row("Store", toneOf("space"), plural(m.now("etcd_debugging_mvcc_keys_total"), "key")),
       row(
         "Certificate",
         end ? toneOf("certificates") : "idle",
@@ -123,11 +118,6 @@ const details = (c) => [
     facts([
       ["Revision", count(m.now("etcd_debugging_mvcc_current_revision"))],
       ["History from", count(Math.max(1, m.now("etcd_debugging_mvcc_compact_revision")))],
-      [
-        "Store",
-        `${bytes(m.now("etcd_mvcc_db_total_size_in_bytes"))} ` +
-          `of ${bytes(m.now("etcd_server_quota_backend_bytes"))}`,
-      ],
       ["Memory", bytes(m.now("process_resident_memory_bytes"))],
       ["Connections", count(m.now("confman_connections"))],
       ["Watchers", count(m.now("etcd_debugging_mvcc_watcher_total"))],
@@ -155,6 +145,7 @@ export function overview(view) {
   const [recent, cluster, members] = [h("div"), h("div"), h("div", { class: "stack" })];
   const joining = h("div", { class: "stack" });
   const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
+  const limits = limitsCard();
   const steps = firstSteps(view, draw);
   let session = who(),
     figures = null,
@@ -174,6 +165,7 @@ export function overview(view) {
         rowButton("Details", () => view.go({ members: 1 })),
       ),
     ),
+    limits.node,
     notes,
   );
 
@@ -203,25 +195,14 @@ export function overview(view) {
   function draw() {
     if (!health.known || view.closed) return;
     const n = countProblems(health.problems),
-      c = health.cluster,
+      { cluster: c, report } = health,
       leader = c?.members.find((x) => x.id === c.leader);
     update(
       title,
-      h(
-        "h1",
-        {},
-        n
-          ? plural(n, "problem")
-          : steps.hidden
-            ? mayAll() && !health.report?.not_checked.length
-              ? "All is well"
-              : "No problems in what you can see"
-            : "confman is running",
-      ),
+      h("h1", {}, n ? plural(n, "problem") : steps.hidden ? report?.summary : "confman is running"),
       hint(
-        leader &&
-          health.report?.writable &&
-          `Reads and writes work.${c.members.length > 1 ? ` ${leader.name} is the leader.` : ""}`,
+        report?.writes,
+        report?.writable && leader && c.members.length > 1 && ` ${leader.name} is the leader.`,
       ),
     );
     problems.hidden = !n;
@@ -230,6 +211,7 @@ export function overview(view) {
     update(notes, health.notes.map(noteRow));
     update(cluster, c && checked());
     update(members, c && details(c));
+    limits.show(report?.limits || []);
     drawJoining();
     drawCharts();
   }

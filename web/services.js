@@ -16,7 +16,7 @@ import {
   since,
 } from "./dom.js";
 import { health, onHealth, recheck } from "./health.js";
-import { call, get, peek, probe, queryOf } from "./http.js";
+import { call, get, peek, queryOf } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
   addButton,
@@ -162,52 +162,27 @@ function endpointOf({ host, port }) {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** @returns {Promise<import("./health.js").Problem[]>} */
-export async function serviceProblems() {
-  // Like every read in the background, this does not ask the user to sign in.
-  const read = async (/** @type {string} */ path) => (await probe(path)) || { items: [] };
-  const all = worstServicesFirst((await searchServer({ unhealthy: true }, Infinity, read)).items);
-  const named = await Promise.all(
-    all.slice(0, PROBLEMS_MAX).map(async (s) => {
-      const found = diagnose(await peek(explainPath(s))),
-        [cause] = await suspects(s.name, found.since);
-      const gap = cause && ago(cause.time, Date.parse(found.since || ""));
-      return {
-        tone: toneOf(s),
-        since: found.since,
-        cause,
-        href: address("services", { service: s.name, ns: s.namespace }),
-        action: "See instances",
-        title:
-          `${s.name} ${s.namespace === DEFAULT_NS ? "" : `in ${s.namespace} `}` +
-          (!up(s)
-            ? "is down"
-            : s.critical
-              ? `has ${count(s.critical)} of ${count(s.instances)} instances down`
-              : "is degraded"),
-        more:
-          found.why +
-          (cause
-            ? ` It began ${gap} after ${subjectOf(cause)} ` +
-              `changed${cause.words ? ` (${cause.words})` : ""}.`
-            : ""),
-      };
-    }),
-  );
-  const rest = all.slice(PROBLEMS_MAX);
-  return rest.length
-    ? [
-        ...named,
-        {
-          tone: toneOf(rest[0]),
-          title: `${plural(rest.length, "more service is", "more services are")} down or degraded`,
-          more: "",
-          count: rest.length,
-          href: "#/services",
-          action: "See services",
-        },
-      ]
-    : named;
+/**
+ * Adds the cause to the server's findings about the worst services: the failing check's output, and
+ * the change just before it failed.
+ * @param {import("./findings.js").Report | null} report
+ * @returns {Promise<Map<string, Partial<import("./health.js").Problem>>>} by the finding's title
+ */
+export async function explainServices(report) {
+  const worst = (report?.findings || []).filter((f) => f.service && f.severity !== "advice");
+  const explained = worst.slice(0, PROBLEMS_MAX).map(async ({ title, service, namespace }) => {
+    const name = service || "",
+      found = diagnose(await peek(explainPath({ name, namespace: namespace || DEFAULT_NS }))),
+      [cause] = await suspects(name, found.since);
+    const gap = cause && ago(cause.time, Date.parse(found.since || ""));
+    const began = cause
+      ? ` It began ${gap} after ${subjectOf(cause)} ` +
+        `changed${cause.words ? ` (${cause.words})` : ""}.`
+      : "";
+    const more = found.why ? { more: found.why + began } : {};
+    return { title, since: found.since, cause, ...more };
+  });
+  return new Map((await Promise.all(explained)).map((p) => [p.title, p]));
 }
 
 /** @type {(x: Instance) => boolean} */

@@ -15,7 +15,7 @@ import { leases } from "./leases.js";
 import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
-import { services, serviceProblems } from "./services.js";
+import { services, explainServices } from "./services.js";
 import { regions } from "./regions.js";
 import { mesh, meshProblems, isMeshUsed } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
@@ -37,6 +37,7 @@ import { access } from "./access.js";
  * @property {() => boolean} [may] the link is under "More views" if this returns false
  * @property {() => Promise<boolean>} [used] the same, for a feature that may not be in use
  * @property {() => Promise<import("./health.js").Problem[]>} [problems] shown in the overview
+ * @property {(report: any) => Promise<Map<string, any>>} [explain] more about the server's findings
  * @property {() => Promise<number>} [waiting] the count to show beside the link
  */
 
@@ -89,7 +90,7 @@ export const VIEWS = {
     letter: "s",
     open: services,
     narrows: true,
-    problems: serviceProblems,
+    explain: explainServices,
   },
   regions: {
     title: "Regions",

@@ -1,6 +1,15 @@
 // What an operator is told first: what is not well, and what to do about it.
 const assert = require("node:assert");
-const { accessible, close, inspectEveryLook, open, openShop, put, until } = require("./browser.js");
+const {
+  accessible,
+  api,
+  close,
+  inspectEveryLook,
+  open,
+  openShop,
+  put,
+  until,
+} = require("./browser.js");
 
 module.exports = {
   async first_visit() {
@@ -34,7 +43,8 @@ module.exports = {
         m,
         (await (await fetch(`${m.url}/v1/cluster`)).json()).members.find((x) => x.self),
       );
-    const frozen = members.find((m) => m.role !== "leader");
+    // While the leader hangs, the page's other reads wait too.
+    const frozen = members.find((m) => m.role === "leader");
     const pages = await Promise.all(
       members.filter((m) => m !== frozen).map((m) => open("", {}, m.url)),
     );
@@ -46,7 +56,11 @@ module.exports = {
     } finally {
       process.kill(frozen.pid, "SIGCONT");
     }
-    for (const page of pages) (await problem(page).waitFor({ state: "hidden" }), await close(page));
+    for (const page of pages) {
+      await problem(page).waitFor({ state: "hidden" });
+      page.wrong = page.wrong.filter((x) => !/status of 50[34]/.test(x));
+      await close(page);
+    }
   },
 
   async a_frozen_member_majority_leaves_no_member_in_sync() {
@@ -138,12 +152,72 @@ module.exports = {
     await close(page);
   },
 
+  async a_problem_shows_while_other_reads_hang() {
+    const page = await open("");
+    await page.see("Reads and writes work.");
+    await new Promise((hangs) => page.route(/\/v1\/rollouts\b/, () => hangs()));
+    await api("PUT", "quotas/prefix/", { max_keys: 1 });
+    try {
+      await page.locator(".problems").getByText("The quota of all keys is full").waitFor();
+      await page.see("Writes through this member fail.");
+      assert.equal(await page.getByText("Rollouts could not be checked").count(), 0);
+    } finally {
+      await api("DELETE", "quotas/prefix/");
+    }
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await close(page);
+  },
+
+  async views_overview_has_limits_and_services_for_root_and_a_developer() {
+    const root = await openShop("root", "#/overview");
+    const asRoot = (method, path, body) =>
+      root.evaluate(
+        async ([m, p, b]) => {
+          const { call } = await import("./http.js");
+          return call(m, `/v1/${p}`, b);
+        },
+        [method, path, body],
+      );
+    const limits = (page) => page.getByRole("region", { name: "Limits" });
+    await limits(root).getByText("store", { exact: true }).waitFor();
+    await root.hit("Show all");
+    await limits(root).getByText("projects", { exact: true }).waitFor();
+
+    // The demo's own developer may also read outside the project.
+    await asRoot("PUT", "users/dora", { roles: [] });
+    await asRoot("POST", "users/dora?action=password", { password: "demo" });
+    await asRoot("POST", "projects/checkout/members", { user: "dora", role: "developer" });
+    await asRoot("PUT", "config/hidden/x", { value: 1 });
+    const prefixes = ["checkout%2F", "hidden%2F"];
+    for (const x of prefixes) await asRoot("PUT", `quotas/prefix/${x}`, { max_keys: 1 });
+    const service = { service: "hidden", ns: "hidden", port: 1, ttl_s: 0 };
+    const { instance_id } = await asRoot("POST", "register", service);
+    try {
+      await asRoot("PUT", "maintenance", { instance_id });
+      await root.see("The service hidden in hidden has no instance in service");
+      await root.see("The quota of hidden/ is full");
+      await accessible(root);
+      const developer = await openShop("dora", "#/overview");
+      await developer.see("The quota of checkout/ is full");
+      await developer.see("Reads and writes work, except where a quota is full.");
+      await limits(developer).getByText("quota of checkout/").waitFor();
+      assert.doesNotMatch(await developer.locator("main").innerText(), /hidden/);
+      await close(developer);
+    } finally {
+      for (const x of prefixes) await asRoot("DELETE", `quotas/prefix/${x}`);
+      await asRoot("POST", "deregister", { instance_id });
+      await asRoot("DELETE", "config/hidden/x");
+      await asRoot("DELETE", "users/dora");
+    }
+    await close(root);
+  },
+
   async a_failed_check_is_a_problem() {
     const page = await open("");
-    await page.route(/\/v1\/(search|rollouts|mesh)\b/, (route) =>
+    await page.route(/\/v1\/(rollouts|mesh)\b/, (route) =>
       route.fulfill({ status: 503, json: { detail: "overloaded" } }),
     );
-    for (const view of ["Services", "Rollouts", "Mesh"])
+    for (const view of ["Rollouts", "Mesh"])
       await page.see(`${view} could not be checked`);
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.getByText("could not be checked").first().waitFor({ state: "hidden" });

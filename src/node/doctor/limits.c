@@ -69,18 +69,15 @@ static const char *format_name(const struct doctor_report *r, const struct docto
 
 static const char *advise(const struct doctor_use *u)
 {
-    switch (u->kind) {
-    case DOCTOR_USE_STORE:
+    if (u->kind == DOCTOR_USE_STORE)
         return "Find out what grows, or raise --store-bytes-max or --quota-backend-bytes.";
-    case DOCTOR_USE_DISK:
+    if (u->kind == DOCTOR_USE_DISK)
         return "Free space on the disk of its data directory, or enlarge it.";
-    case DOCTOR_USE_QUOTA:
+    if (u->kind == DOCTOR_USE_QUOTA)
         return "At the limit, writes that add to it are refused. Delete what is no longer needed, "
                "or have root raise it: confman quota set";
-    default:
-        return "At the limit, further ones are refused or must wait. Reduce the use, or see "
-               "whether a setting raises the limit: docs/reference/limits.md";
-    }
+    return "At the limit, further ones are refused or must wait. Reduce the use, or see whether a "
+           "setting raises the limit: docs/reference/limits.md";
 }
 
 /* A limit of a member threatens the cluster. The others only refuse more of one kind of object. */

@@ -218,7 +218,7 @@ struct doctor_finding {
      * make the cluster unhealthy, unless it stops all writes. */
     bool workload;
     struct span service, name_space; /* the service that it is about, or empty */
-    /* These are for watch.c. */
+    /* These are for lookout.c. */
     bool shared;        /* `member` is no part of the problem's identity */
     bool local;         /* only the member itself can find it */
     bool untold;        /* it is no news for notification targets */

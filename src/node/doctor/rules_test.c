@@ -350,3 +350,23 @@ TEST(doctor_sinks_and_regions)
     health.text = SPAN("ap is recovering: it is catching up");
     EXPECT(says("\"warning\"") && !says("\"error\""));
 }
+
+TEST(doctor_shows_trends_and_warns_of_a_store_that_fills)
+{
+    struct doctor_use store = { .kind = DOCTOR_USE_STORE,
+                                .name = "store",
+                                .member = b,
+                                .bytes = true,
+                                .used = 40 << 20,
+                                .limit = 100 << 20 };
+    reset();
+    c.uses = &store;
+    c.n_uses = 1;
+    EXPECT(says("40.0 MiB of 100.0 MiB") && says("not known yet") && !says("\"change\""));
+    store.trend = (struct trend_summary){ 15 << 20, 3 * DAY_S, false };
+    EXPECT(says("15.0 MiB more in 3 days\"") && !says("full_in"));
+    store.trend.steady = true;
+    EXPECT(says("in 3 days; full in about 12 days") && says(HEALTHY));
+    store.trend.change = 30 << 20;
+    EXPECT(says("The store of b will be full in about 6 days") && says(PROBLEMS));
+}
