@@ -266,6 +266,12 @@ REST = [
     *of_rest("ISSUERS", "GET HEAD", "/v1/issuers", None, KNOWN),
     *of_rest("ISSUER", "PUT", *ISSUER[1:], ROOT_ONLY),
     *of_rest("ISSUER", "DELETE", ISSUER[1], None, ROOT_ONLY, ISSUER),
+    *of_rest("NOTIFICATIONS", "GET HEAD", "/v1/notifications?project=store", None, ROOT_ONLY,
+             PROJECT),
+    # No target comes into being, so that nothing is sent anywhere.
+    *of_rest("NOTIFICATIONS", "POST", "/v1/notifications", dict(url="none"), ROOT_ONLY),
+    *of_rest("NOTIFICATION_TEST", "POST", "/v1/notifications/none:test", None, ROOT_ONLY),
+    *of_rest("NOTIFICATION", "DELETE", "/v1/notifications/none", None, ROOT_ONLY),
     *of_rest("PROJECTS", "GET HEAD", "/v1/projects", None, KNOWN),
     *of_rest("PROJECT", "GET HEAD", PROJECT[1], None, ROOT_ONLY, PROJECT),
     *of_rest("PROJECT", "PUT", *PROJECT[1:], ROOT_ONLY),

@@ -325,6 +325,10 @@ struct region_key_metadata {
 struct region_key_metadata region_get_key_replication_metadata(const struct region_state *s,
                                                                struct span key);
 
+/* Returns the id of the writer that made a version or deletion, or 0 if it is not replicated. That
+ * of a deletion is also 0 once its tombstone is replaced or dropped. */
+uint64_t region_get_writer_of_version(const struct region_state *s, const struct kv_version *v);
+
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
 struct span

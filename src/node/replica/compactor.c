@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include "base/quantity.h"
 #include "base/check.h"
+#include "core/notify/notify.h"
 #include "core/sink/sink.h"
 #include "node/offline/offline.h"
 #include "node/replica/replica_int.h"
@@ -127,9 +128,9 @@ const struct request *compactor_add_retention(const struct node *n, const struct
     return out;
 }
 
-/* Lowers the compaction revision so that the slowest sink (an exporter of changes) keeps the
- * history that it still needs, within the sink-hold limits. A nearly full store does not wait for
- * sinks, because a sink must never cause writes to be refused. */
+/* Lowers the compaction revision so that the slowest sink (an exporter of changes) or target of
+ * notifications keeps the history that it still needs, within the sink-hold limits. A nearly full
+ * store does not wait for them, because they must never cause writes to be refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     int64_t hold_ms = replica_clock_is_trusted(n) ? n->params.sink_hold_s * 1000 : INT64_MAX;
@@ -139,7 +140,17 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
     int64_t held =
         sink_max_compactable_revision(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;
+    revision = held < revision ? held : revision;
+    if (node_is_copy(n))
+        return revision;
+    held = notify_max_compactable_revision(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     return held < revision ? held : revision;
+}
+
+int64_t replica_wanted_compaction(const struct node *n)
+{
+    int64_t done = kv_compact_revision(n->machine.kv), wanted = n->state.replica->compactor.wanted;
+    return wanted > done ? wanted : done;
 }
 
 /* The default applies only to a cluster that has had it from its start, also after a restore.
@@ -186,6 +197,7 @@ void compactor_tick(struct node *n)
     /* A longer retention may be among the entries that a new leader has yet to apply. */
     if (revision <= c->asked || !replica_is_caught_up_leader(n))
         return;
+    c->wanted = revision;
     revision = held_by_sinks(n, revision);
     if (revision <= c->asked)
         return;

@@ -267,6 +267,8 @@ bool replica_is_stalled_alone(const struct node *n);
 bool replica_is_over_quota(struct node *n, const struct request *r);
 int64_t replica_store_bytes_max(const struct node *n);
 bool replica_compacts_automatically(const struct node *n);
+/* Returns the revision that is compacted, or that the leader would compact if nothing held it. */
+int64_t replica_wanted_compaction(const struct node *n);
 /* True if a proposal waits to be applied. */
 bool replica_has_unapplied_proposals(const struct node *n);
 /* Blocks until a received checkpoint that is being verified or loaded has replaced the state. Call

@@ -69,6 +69,7 @@ struct compactor {
     int64_t keep_ms, keep_revisions;
     int64_t next_ms;   /* time of the next check */
     int64_t asked;     /* the newest revision proposed for compaction */
+    int64_t wanted;    /* the same, had nothing held it back */
     struct past *past; /* ring buffer of (time, revision) samples */
     size_t first, n;
 };

@@ -394,8 +394,11 @@ static void classify_rest(struct routing_call_state *x)
 {
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
-    /* The ID of a batch holds a revision of the home region. */
-    x->forwardable = !x->reads || wants_home(x->call) || c->route == ROUTE_BATCH;
+    /* The ID of a batch holds a revision of the home region, and that region sends the projects'
+     * notifications, so only it knows of their failures. */
+    x->forwardable =
+        !x->reads || wants_home(x->call) || c->route == ROUTE_BATCH ||
+        (c->route == ROUTE_NOTIFICATIONS && c->consistency != CONSISTENCY_LINEARIZABLE);
     x->given_up = SPAN_NONE;
     if (rest_route_accesses_home_region_data(c))
         session_record_access_to_key_range(x, HOME_KEY, SPAN_NONE);

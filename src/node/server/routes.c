@@ -9,6 +9,7 @@
 #include "node/eureka/eureka.h"
 #include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
+#include "node/notify/notify.h"
 #include "node/registry/registry.h"
 #include "node/rest/rest.h"
 #include "node/rollout/rollout.h"
@@ -51,6 +52,7 @@ static const struct rest_handler
     on_issuers     = { .start = issuers_handle_rest },
     on_projects    = { .start = projects_handle_rest },
     on_shares      = { .start = shares_handle_rest },
+    on_notify      = { .start = notify_handle_rest },
     on_locks       = { .start = project_locks_handle_rest },
     on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },

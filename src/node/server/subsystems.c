@@ -30,6 +30,7 @@
 #include "node/replication/replication.h"
 #include "node/mesh/mesh.h"
 #include "node/migration/migration.h"
+#include "node/notify/notify.h"
 #include "node/params/slog.h"
 #include "node/provider/provider.h"
 #include "node/public/public.h"
@@ -133,6 +134,7 @@ static const struct subsystem *const subsystems[] = {
     &region_subsystem,
     &providers_subsystem,
     &sinks_subsystem,
+    &notify_subsystem,
     &database_jobs_subsystem,
     &streams_subsystem,
     &rollouts_subsystem,

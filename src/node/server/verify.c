@@ -18,6 +18,7 @@
 #include "node/enroll/enroll.h"
 #include "node/mesh/mesh.h"
 #include "node/node.h"
+#include "node/notify/notify.h"
 #include "node/offline/offline.h"
 #include "node/params/slog.h"
 #include "node/secrets/secrets.h"
@@ -35,7 +36,8 @@ static const struct {
               { "transit_keys", secrets_verify_transit_keys },
               { "mesh_ca_keys", mesh_verify_ca_keys_can_be_decrypted },
               { "cluster_ca_keys", enroll_verify_ca_key_can_be_decrypted },
-              { "database_logins", database_verify_passwords } };
+              { "database_logins", database_verify_passwords },
+              { "notification_urls", notify_verify_urls } };
 
 static int fail(int status, const char *file, const char *why)
 {

@@ -17,7 +17,7 @@ CHECKS = [checks.status_code_conformance, checks.content_type_conformance,
 
 # These never end, would make the server connect to other hosts, or would seal it.
 LEFT_OUT = {"watchConfigs", "subscribe", "ofrepWatchFlags", "addRegion", "seal", "migrateSeal",
-            "putDatabase"}
+            "putDatabase", "addTarget"}
 # These fields name addresses that the server would connect to, or make it wait.
 REMOVED = {"checks", "webhook", "wait_ms"}
 # The 5xx errors that a healthy server returns on purpose.
@@ -37,7 +37,7 @@ MAY_BE_REFUSED = set("""
     restoreConflict discardConflict getClusterTrust getClusterCa finishClusterCaRotation unseal
     rewrapSeal exportSeal renewMeshIssuer startRollout pauseRollout resumeRollout approveRollout
     getDatabase actOnDatabase deleteDatabase getRotation putRotation actOnRotation stopRotation
-    advanceRollout""".split())
+    advanceRollout testTarget removeTarget""".split())
 
 
 def without_addresses(value):

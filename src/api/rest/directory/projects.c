@@ -193,7 +193,8 @@ bool directory_plan_projects(struct directory *d)
 
 void directory_guard_projects(const struct directory *d, struct change_set *c)
 {
-    static const enum keys_prefix_id read[] = { KEYS_PROJECT, KEYS_ENV, KEYS_ACCOUNT, KEYS_SHARE };
+    static const enum keys_prefix_id read[] = { KEYS_PROJECT, KEYS_ENV, KEYS_ACCOUNT, KEYS_SHARE,
+                                                KEYS_TARGET };
     struct kv_compare no_put = { .key = SPAN(MOUNT_TABLE_VERSION),
                                  .target = KV_IF_MOD,
                                  .result = KV_IF_LESS,

@@ -123,6 +123,14 @@ struct region_key_metadata region_get_key_replication_metadata(const struct regi
                                          e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
+uint64_t region_get_writer_of_version(const struct region_state *s, const struct kv_version *v)
+{
+    if (!v->tombstone)
+        return region_entry_from_kv_version(s, v).origin;
+    struct region_key_metadata latest = region_get_key_replication_metadata(s, kv_key(v));
+    return latest.tombstone ? latest.origin : 0;
+}
+
 /* ---- ordering ---- */
 
 uint32_t region_entry_replication_group_id(const struct region_state *s,
