@@ -254,6 +254,13 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansinkdown
           summary: "a sink is failing or stopped; confman sink list says why"
+      - alert: ConfmanNotificationsFailing
+        expr: max by (job) (confman_notification_targets_failing{job="confman"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmannotificationsfailing
+          summary: "notifications do not reach a target; confman doctor names it"
       - alert: ConfmanSyncDown
         expr: max by (job) (confman_syncs_down{job="confman"}) > 0
         for: 5m

@@ -20,8 +20,7 @@ class Case(ProjectTest):
         self.addCleanup(self.remove_targets)
 
     def permit(self, hosts: str) -> None:
-        self.node.cli.using(self.root.headers["authorization"].split()[-1]).run(
-            "settings", "set", "notify-allow=" + hosts).check_returncode()
+        self.root.post("settings", dict(settings={"notify-allow": hosts}))
 
     def permitted_hook(self) -> Hook:
         self.hooks.append(self.enterContext(Hook()))

@@ -20,6 +20,7 @@
 #include "node/doctor/facts.h"
 #include "node/doctor/flag_needs.h"
 #include "node/doctor/services.h"
+#include "node/doctor/targets.h"
 #include "node/doctor/wrong_rules.h"
 #include "node/enroll/enroll.h"
 #include "node/replication/replication.h"
@@ -592,6 +593,7 @@ static void diagnose(struct survey *s, struct doctor_report *report)
     capacity_list_uses(n, n->state.doctor->capacity, reader, c);
     doctor_run_diagnostics(c, &n->turn, report);
     doctor_check_services(n, reader, report);
+    doctor_check_targets(n, reader, report);
 }
 
 static void respond(struct survey *s)

@@ -23,6 +23,7 @@ static const char *const check_names[DOCTOR_CHECKS] = {
     [DOCTOR_ROTATIONS] = "rotations",
     [DOCTOR_LIMITS] = "limits",
     [DOCTOR_SERVICES] = "services",
+    [DOCTOR_NOTIFICATIONS] = "notifications",
 };
 
 const char *doctor_check_name(enum doctor_check check)

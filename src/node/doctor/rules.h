@@ -32,6 +32,7 @@ enum doctor_check {
     DOCTOR_FLAGS,
     DOCTOR_LIMITS,
     DOCTOR_SERVICES,
+    DOCTOR_NOTIFICATIONS,
     DOCTOR_CHECKS
 };
 

@@ -7,17 +7,18 @@
 static void report(struct doctor_report *r, const struct notify_status *s)
 {
     const struct notify_target *t = &s->target;
-    const char *owner =
-        t->project.len ? arena_format(r->arena, "project %.*s", SPAN_ARG(t->project)) : "the cluster";
+    const char *owner = t->project.len
+                            ? arena_format(r->arena, "project %.*s", SPAN_ARG(t->project))
+                            : "the cluster";
     struct doctor_finding *f = doctor_add(r, DOCTOR_NOTIFICATIONS, DOCTOR_WARNING, NULL,
                                           "Notifications of %s do not reach the target %.*s: %s",
                                           owner, SPAN_ARG(t->name), s->progress.error);
     f->subject = notify_target_key(t->project, t->name, r->arena);
     f->workload = t->project.len > 0;
-    f->action = arena_format(
-        r->arena, "Repair or remove it. To try it: confman %s notify test %.*s%s%.*s",
-        f->workload ? "project" : "cluster", SPAN_ARG(t->name), f->workload ? " --project " : "",
-        SPAN_ARG(t->project));
+    f->action =
+        arena_format(r->arena, "Repair or remove it. To try it: confman %s notify test %.*s%s%.*s",
+                     f->workload ? "project" : "cluster", SPAN_ARG(t->name),
+                     f->workload ? " --project " : "", SPAN_ARG(t->project));
 }
 
 void doctor_check_targets(struct node *n, struct doctor_reader reader, struct doctor_report *r)
@@ -34,9 +35,9 @@ void doctor_check_targets(struct node *n, struct doctor_reader reader, struct do
     }
     if (failing <= DOCTOR_TARGETS_NAMED_MAX)
         return;
-    struct doctor_finding *f =
-        doctor_add(r, DOCTOR_NOTIFICATIONS, DOCTOR_WARNING, NULL,
-                   "Notifications do not reach %zu more targets", failing - DOCTOR_TARGETS_NAMED_MAX);
+    struct doctor_finding *f = doctor_add(r, DOCTOR_NOTIFICATIONS, DOCTOR_WARNING, NULL,
+                                          "Notifications do not reach %zu more targets",
+                                          failing - DOCTOR_TARGETS_NAMED_MAX);
     f->action = "Check that the leader can reach them";
     f->workload = f->untold = true;
     r->unnamed |= 1u << DOCTOR_NOTIFICATIONS;
