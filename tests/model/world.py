@@ -12,6 +12,7 @@ from typing import NamedTuple
 from lib.node import WAIT_MIN_SECONDS, confman_bin, free_port
 from lib.projects import add_user, enable_auth
 from lib.seal import sealed_node
+from lib.targets import Hook
 from model.applications import start_application
 from model.issuer import ISSUER, SETTINGS
 from model.state import APPS, PROJECTS, Flag, State, User, is_flag
@@ -148,9 +149,10 @@ class World(contextlib.ExitStack):
         self.apps, self.public_keys = {}, {}
 
     def start(self):
+        self.hook = self.enter_context(Hook())
         self.node = self.enter_context(sealed_node(args=(
             "--bcrypt-cost", "4", "--auth-token-ttl", "3600", "--rollout-step-ms", "20",
-            "--public-rate", "10000",
+            "--public-rate", "10000", "--notify-allow", self.hook.host,
             "--vault-listen", f"127.0.0.1:{free_port()}")))
         self.folder = pathlib.Path(self.node.folder)
         self.rest, self.vault = self.node.rest, self.node.vault_api

@@ -1,5 +1,4 @@
 """Delivery survives restarts, compaction, restores, a change of leader and a failover."""
-import collections
 import contextlib
 import os
 import shutil
@@ -33,10 +32,12 @@ class OneServerTest(unittest.TestCase):
             return all(target[k] == v for k, v in wanted.items()) and target
         return wait_until(matches, SECONDS, "the target has %r" % wanted)
 
-    def fail_on(self, name: str) -> None:
+    def fail_on(self, name: str) -> int:
+        """Returns the revision of the event."""
         self.hook.status = 503
-        self.write(name)
+        revision = self.node.rest.set_config(name, 1)["revision"]
         self.await_status(state="failing", waiting=1)
+        return revision
 
     def restart(self) -> None:
         self.node.kill()
@@ -68,13 +69,37 @@ class OneServerTest(unittest.TestCase):
         first = self.put_keys(1)
         self.put_keys(20)
         wait_until(lambda: self.is_compacted(first), SECONDS, "the history is compacted")
-        before = self.put_keys(1)
-        self.fail_on("held")
+        before = self.fail_on("held") - 1
         self.put_keys(20)
-        wait_until(lambda: self.is_compacted(before - 1), SECONDS, "compaction goes as far as it may")
+        wait_until(lambda: self.is_compacted(before - 1), SECONDS, "compaction has run")
         self.assertFalse(self.is_compacted(before))
         self.restart()
         self.assertEqual(self.hook.await_name("held"), ["held"])
+
+    def test_a_message_that_a_stop_cuts_off_is_sent_again(self) -> None:
+        self.start()
+        self.hook.open.clear()
+        self.write("a")
+        self.assertTrue(self.hook.arrived.wait(SECONDS))
+        self.node.stop()
+        self.hook.answers = [(500, {})]
+        self.hook.open.set()
+        self.node.start()
+        self.hook.await_name("a")
+
+    def test_a_sealed_leader_sends_later(self) -> None:
+        self.start()
+        self.node.rest.post("seal/seal", {})
+        self.write("a")
+        self.assertIn("sealed", self.await_status(state="failing", waiting=1)["error"])
+        self.node.rest.post("seal/unseal", {})
+        self.assertEqual(self.hook.await_name("a"), ["a"])
+
+    def test_a_cluster_of_version_32_refuses_targets(self) -> None:
+        hook = self.enterContext(Hook())
+        node = self.enterContext(sealed_node(args=("--hold-level", "32")))
+        self.assertEqual(node.rest.ask("POST", "notifications", dict(url=hook.url)).json["code"],
+                         "level")
 
     def test_a_loss_is_told(self) -> None:
         self.start()
@@ -132,7 +157,7 @@ class KilledLeaderTest(unittest.TestCase):
         hook.await_name(names[-1])
         created = [e for e in hook.events() if e["action"] == "created"]
         self.assertEqual(list(dict.fromkeys(e["name"] for e in created)), names)
-        self.assertEqual(len(collections.Counter(e["id"] for e in created)), events)
+        self.assertEqual(len({e["id"] for e in created}), events)
         self.assertNotIn("notification.lost", hook.names())
         print("%d events, %d kills, 0 missing, %d repeats" % (events, kills, len(created) - events))
 
@@ -150,8 +175,8 @@ class KilledLeaderTest(unittest.TestCase):
 class RegionsTest(unittest.TestCase):
     def test_each_event_is_sent_once(self) -> None:
         hook = self.enterContext(Hook())
-        federation = self.enter_regions()
-        eu, us = federation.regions
+        federation = self.enterContext(Federation(eu=1, us=1))
+        eu, us = federation.ready()
         eu.do("POST", "notifications", dict(url=hook.url, events=["config"]))
         eu.do("PUT", "config/early", dict(value=1))
         hook.await_name("early")
@@ -172,8 +197,3 @@ class RegionsTest(unittest.TestCase):
         eu.do("PUT", "config/end-eu", dict(value=1))
         self.assertCountEqual(hook.await_name("end-eu"),
                               ["early", "a", "early", "b", "a", "end-us", "end-eu"])
-
-    def enter_regions(self) -> Federation:
-        federation = self.enterContext(Federation(eu=1, us=1))
-        federation.ready()
-        return federation

@@ -76,7 +76,7 @@ class ManagingTest(Case):
                      dict(url=url.replace("//", "//a:b@"))):
             self.assertNotIn("T0PSECRET",
                              self.refused(400, "bad_request", self.owner, "POST", TARGETS, body))
-        self.owner.post(TARGETS + "&dry_run=true", dict(url=url))
+        self.owner.post("/dry-run/v1/" + TARGETS, dict(url=url))
         self.assertEqual(self.owner.get(TARGETS)["targets"], [])
         self.refused(404, "not_found", self.owner, "DELETE", "notifications/a?project=shop")
         self.add()
@@ -124,8 +124,8 @@ class ManagingTest(Case):
         texts = [base64.b64decode(kv.get("value", "")) for kv in raw["kvs"]]
         self.owner.delete("notifications/webhook?project=shop")
         timeline = self.shop.rest["viewer"].get("timeline?project=shop")
-        self.assertEqual([e["action"] for e in timeline["items"] if e["kind"] == "notification"][:2],
-                         ["deleted", "created"])
+        self.assertEqual([c["action"] for item in timeline["items"] for c in item["changes"]
+                          if c.get("kind") == "notification"][:2], ["deleted", "created"])
         audit = self.root.get("audit")
         self.assertIn("notifications/webhook:test", json.dumps(audit))
         texts += [json.dumps(one).encode() for one in (timeline, audit)]

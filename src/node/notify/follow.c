@@ -34,6 +34,19 @@ static void close_recipients(struct node *n)
     s->scanned = -1;
 }
 
+/* The cluster that the backup came from has told of its events. A restore skips revisions unless it
+ * is asked not to, and the new events then begin at the compacted revision. */
+static void skip_restored_events(struct recipient *r)
+{
+    const struct kv *kv = r->node->machine.kv;
+    const struct kv_version *saved = kv_get(kv, SPAN(NOTIFY_POSITION_KEY), 0);
+    if (!node_was_restored_after(r->node, r->target.created_ms) ||
+        (saved && !node_was_restored_after(r->node, kv_updated_ms(saved))))
+        return;
+    r->taken = r->taken < kv_compact_revision(kv) ? kv_compact_revision(kv) : kv_revision(kv);
+    r->is_unsaved = true;
+}
+
 /* Returns NULL if the record is malformed. */
 static struct recipient *open_recipient(struct node *n, const struct kv_version *record)
 {
@@ -50,6 +63,7 @@ static struct recipient *open_recipient(struct node *n, const struct kv_version 
     r->target = stored.target;
     r->progress = stored.progress;
     r->taken = stored.progress.position;
+    skip_restored_events(r);
     return r;
 }
 
@@ -116,8 +130,6 @@ static bool is_ours_to_tell(struct node *n, const struct kv_version *write)
 {
     const struct machine *m = &n->machine;
     const struct region_table *table = m->regions ? regions_current_table(m->regions) : NULL;
-    if (node_was_restored_after(n, kv_updated_ms(write)))
-        return false;
     if (!table)
         return true;
     uint64_t writer = region_get_writer_of_version(m->region, write);
@@ -140,14 +152,6 @@ static void read_write(struct node *n, const struct kv_version *write)
     }
 }
 
-/* A restore may skip revisions, which held no events. */
-static bool gap_is_from_restore(struct node *n, const struct recipient *r)
-{
-    const struct kv_version *saved = kv_get(n->machine.kv, SPAN(NOTIFY_POSITION_KEY), 0);
-    return node_was_restored_after(n, r->target.created_ms) &&
-           (!saved || node_was_restored_after(n, kv_updated_ms(saved)));
-}
-
 /* Moves the pass to the first revision that a target needs. Returns false if none needs any. */
 static bool place_cursor(struct node *n)
 {
@@ -157,10 +161,10 @@ static bool place_cursor(struct node *n)
         struct recipient *r = s->recipients.items[i];
         if (r->is_full)
             continue;
-        if (r->taken < compacted && !gap_is_from_restore(n, r))
+        if (r->taken < compacted) {
             recipient_note_loss(r, 0, NOTIFY_TELL_NOW);
-        if (r->taken < compacted)
             r->taken = compacted;
+        }
         from = r->taken < from ? r->taken : from;
     }
     if (from == s->scanned)
@@ -204,7 +208,7 @@ static bool step(struct node *n)
     if (!s->is_due)
         return false;
     s->is_due = false;
-    /* Until a restore is recorded, old writes cannot be told from new ones. */
+    /* Until a restore is recorded, an old position cannot be told from a new one. */
     bool leads = replica_is_caught_up_leader(n) && !node_is_copy(n) &&
                  machine_supports(&n->machine, FEATURE_0_5) &&
                  !node_was_restored_after(n, INT64_MAX);
@@ -246,7 +250,9 @@ static void on_changed(struct node *n, const struct machine_done *d)
 
 static void tick(struct node *n)
 {
-    on_timer(n);
+    if (n->state.notifier->term ||
+        kv_has_keys(n->machine.kv, keys_prefix(KEYS_TARGET), keys_prefix_end(KEYS_TARGET)))
+        on_timer(n);
 }
 
 static void measure(struct node *n, struct gauges *g)

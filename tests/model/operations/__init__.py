@@ -2,8 +2,8 @@
 from model.operations import (access, bindings, configs, directories, emergencies,
                               flag_environments, flag_writes, flags, large, locks, previews, public,
                               restore, reviews, secret_drafts, secrets, segments, settings, shares,
-                              waiting)
+                              targets, waiting)
 
 __all__ = ["access", "bindings", "configs", "directories", "emergencies", "flag_environments",
            "flag_writes", "flags", "large", "locks", "previews", "public", "restore", "reviews",
-           "secret_drafts", "secrets", "segments", "settings", "shares", "waiting"]
+           "secret_drafts", "secrets", "segments", "settings", "shares", "targets", "waiting"]

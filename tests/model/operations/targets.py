@@ -1,0 +1,40 @@
+"""A project's targets of notifications."""
+from typing import Any
+
+from model.state import PROJECTS, Skip, State
+from model.step import Step
+from model.world import Caller, Reply, World, expect_equal
+
+
+class AddTarget(Step):
+    """Its author tests and removes it at once, so the model need not keep it."""
+    project: str
+    permitted: bool = True
+    weight, outdates, previews = 0.5, False, True
+
+    @staticmethod
+    def pick(d: Any, api: str) -> dict[str, Any]:
+        if d.area not in PROJECTS:
+            raise Skip
+        return dict(project=d.area, permitted=d.chance(0.8))
+
+    def model(self, m: State) -> None:
+        m.refuse(not m.roles(self.who) & {"root", "owner@" + self.project}, "permission")
+        m.refuse(not self.permitted, "host")
+
+    def rest(self, c: Caller) -> Reply:
+        url = c.world.hook.url
+        url = url if self.permitted else url.replace("127.0.0.1", "localhost")
+        return c.rest("POST", "notifications", dict(url=url), project=self.project)
+
+    def accepted(self, world: World, reply: Reply) -> None:
+        author = world.rest.using(token=world.tokens[self.who])
+        listed = {p: [t["name"] for t in world.root.get("notifications?project=" + p)["targets"]]
+                  for p in PROJECTS}
+        expect_equal("the targets", listed, {p: ["webhook"] * (p == self.project) for p in PROJECTS})
+        world.hook.posts.clear()
+        author.post("notifications/webhook:test?project=" + self.project)
+        expect_equal("the projects that a test names",
+                     [e["project"] for e in world.hook.events() if e["action"] == "test"],
+                     [self.project])
+        author.delete("notifications/webhook?project=" + self.project)
