@@ -114,6 +114,8 @@ class ManagingTest(Case):
         self.assertEqual(elsewhere.posts, [])
 
     def test_the_url_and_the_key_appear_nowhere(self) -> None:
+        watcher = self.permitted_hook()
+        self.add(watcher, name="watcher", events=["notification"])
         secret = self.add(events=["config"])["secret"]
         self.hook.answers = [(500, {})]
         self.hook.await_name(self.write("a"))
@@ -124,8 +126,10 @@ class ManagingTest(Case):
         texts = [base64.b64decode(kv.get("value", "")) for kv in raw["kvs"]]
         self.owner.delete("notifications/webhook?project=shop")
         timeline = self.shop.rest["viewer"].get("timeline?project=shop")
-        self.assertEqual([c["action"] for item in timeline["items"] for c in item["changes"]
-                          if c.get("kind") == "notification"][:2], ["deleted", "created"])
+        wait_until(lambda: len(watcher.events()) == 2, SECONDS, "the removal is told")
+        self.assertEqual([(e["type"], e["by"]) for e in watcher.events()],
+                         [("notification." + a, "shop-owner") for a in ("created", "deleted")])
+        texts += [post.body for post in watcher.posts]
         audit = self.root.get("audit")
         self.assertIn("notifications/webhook:test", json.dumps(audit))
         texts += [json.dumps(one).encode() for one in (timeline, audit)]
