@@ -12,6 +12,7 @@ export const ICONS = {
   services: "M4 5h16v6H4ZM4 13h16v6H4ZM7.5 8h.01M7.5 16h.01",
   rules: "M12 3l8 3v6c0 4.5-3.4 7.6-8 9-4.6-1.4-8-4.5-8-9V6ZM8.5 12l2.5 2.5 4.5-5",
   quotas: "M4 18a8 8 0 1 1 16 0M12 18l4-6",
+  settings: "M4 7h16M4 17h16M9 4v6M15 14v6",
   audit: "M5 4h14v16H5ZM8.5 9h7M8.5 13h7M8.5 17h4",
   access: "M12 12a4 4 0 1 0 0-8 4 4 0 0 0 0 8ZM4 21c0-4 4-6 8-6s8 2 8 6",
   theme: "M21 13A9 9 0 1 1 11 3a7 7 0 0 0 10 10Z",

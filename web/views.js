@@ -23,6 +23,7 @@ import { sinks, maySeeSinks } from "./sinks.js";
 import { keys } from "./keys.js";
 import { rules } from "./rules.js";
 import { quotas } from "./quotas.js";
+import { settings } from "./settings.js";
 import { audit } from "./audit.js";
 import { access } from "./access.js";
 
@@ -117,6 +118,7 @@ export const VIEWS = {
     may: maySeeSinks,
     used: async () => (await probe("/v1/sinks"))?.items.length > 0,
   },
+  settings: { title: "Settings", group: "Operate", letter: "l", open: settings, may: mayAll },
   rules: {
     title: "Schemas and guards",
     group: "Govern",
@@ -162,6 +164,7 @@ export const MANUAL = {
   sinks: "configs/sinks.md",
   rules: "configs/schemas.md",
   quotas: "operate/operations.md#set-quotas-and-rate-limits",
+  settings: "operate/operations.md#change-a-setting",
   audit: "operate/audit.md",
   access: "operate/login.md",
   search: "start/ui.md#search",

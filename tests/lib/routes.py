@@ -192,6 +192,9 @@ REST = [
     *of_rest("DELIVERIES", "GET HEAD", "/v1/deliveries?key={t}&" + E, None, READ),
     *of_rest("CLUSTER", "GET HEAD", "/v1/cluster", None, KNOWN),
     *of_rest("DOCTOR", "GET HEAD", "/v1/doctor", None, KNOWN),
+    *of_rest("SETTINGS", "GET HEAD", "/v1/settings", None, ROOT_ONLY),
+    *of_rest("SETTINGS", "POST", "/v1/settings", dict(settings={"drafts-keep": 999}), ROOT_ONLY),
+    *of_rest("SETTINGS_HISTORY", "GET HEAD", "/v1/settings/history", None, ROOT_ONLY),
     *of_rest("CLUSTER_CHANGE", "DELETE", "/v1/cluster/change", None, ROOT_ONLY),
     *of_rest("CLUSTER_FINALIZE", "POST", "/v1/cluster/finalize", None, ROOT_ONLY),
     *of_rest("CLUSTER_TRUST", "GET HEAD", "/v1/cluster/trust", None, ANY),
@@ -834,7 +837,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 NOT_RATE_LIMITED = Selection(
     rest="SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* LOCK_(RENEW|RELEASE) "
          "JOIN_TOKENS? DOCTOR SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
-         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST OPENAPI",
+         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST OPENAPI SETTINGS",
     etcd=".*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock /election/resign "
          "/maintenance/(alarm|status|defragment|snapshot|transfer-leadership|downgrade)",
     vault="HEALTH SEAL_STATUS LEADER UNSEAL TOKEN_(RENEW|REVOKE)_SELF",
@@ -864,7 +867,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
-         "LOCK|ROTATION|SNAPSHOT|STATE).*:GET "
+         "LOCK|ROTATION|SETTINGS_|SNAPSHOT|STATE).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
     etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
          "/cluster/member/list",
@@ -879,7 +882,7 @@ WITHOUT_QUORUM = Selection(
 WITH_CORRUPT_ALARM = Selection(
     rest="REGION.* FIGURES MESH.* TIMELINE WATCH SAY CLUSTER.* DOCTOR JOIN_TOKENS SNAPSHOT QUOTAS "
          "OFREP_EVENTS ME LOG(IN|OUT).* USERS? ROLES? SEAL SERVICE.* SD_PROMETHEUS OPENAPI STATUS "
-         "SUBSCRIBE", grpc="Configs/Watch",
+         "SUBSCRIBE SETTINGS.*", grpc="Configs/Watch",
     etcd="/watch .*/lease/.* /cluster/.* /maintenance/.* /auth/.*",
     vault="HEALTH SEAL_STATUS LEADER", consul="(AGENT|CATALOG|HEALTH|STATUS|QUER).* SESSION_RENEW",
     eureka=".*", flagd=".*/EventStream", health=".*", xds=".*", mcp="list_services explain_service")

@@ -22,6 +22,7 @@ FILES = {
     "tree/confman.yaml": "environment: default\nconfigs: {e: 1}\n",
     "jwks.json": '{"keys": [{"kty": "OKP", "crv": "Ed25519", '
                  '"x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}',
+    "server.yaml": "history-keep: 5\n",
     "txn.txt": "\nput t 1\n\n", "spring/shop-prod.properties": "c=1\n",
 }
 SETUP = """
@@ -65,6 +66,12 @@ project key add team --environment child --public --name web --origin https://a.
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
 SAMPLES = """
+settings
+settings get history-keep
+settings set history-keep=50
+settings history
+settings unset history-keep
+settings check server.yaml
 issuer add other other --keys-file jwks.json
 issuer list
 issuer remove k8s

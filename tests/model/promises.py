@@ -118,6 +118,14 @@ def settings_are_as_written(world, step):
                  m.parents)
 
 
+@promise(stored("stored_settings", prefixes=["setting/"]))
+def stored_settings_are_in_use(world, step):
+    expect_equal("the stored settings",
+                 {item["name"]: value["value"] for item in world.root.get("settings")["settings"]
+                  for value in item["values"] if value["source"] == "cluster"},
+                 world.m.stored_settings)
+
+
 @promise()
 def users_and_quotas_are_as_written(world, step):
     m, get = world.m, world.root.get

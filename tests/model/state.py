@@ -150,6 +150,7 @@ class State:
         self.guards: dict[str, dict] = {}
         self.approvals = 1      # that the review of shop needs
         self.quotas: dict[str, dict] = {}
+        self.stored_settings: dict[str, str] = {}
         self.users: dict[str, User] = {}
         self.grants: dict[tuple, str] = {}  # on misc, by (role, environment or "secret")
         self.denies: dict[str, str] = {}    # the secret that a role's Vault policy denies

@@ -188,7 +188,7 @@ class ImportAccessTest(ImportCase):
             "auth/oidc/config": dict(oidc_client_id="vault"),
             "auth/oidc/role/dev": dict(user_claim="sub", role_type="oidc")})
         left = self.check({"auth/oidc/role/dev": "single sign-on"})
-        self.assertIn("--oidc-issuer", left["auth/oidc/config"])
+        self.assertIn("oidc-issuer", left["auth/oidc/config"])
         self.assertIn("write it again", left["auth/jwt/config"])
 
     def test_an_unrelated_role_of_the_same_name_is_a_conflict(self):

@@ -44,6 +44,7 @@ const VIEWS = {
   keys: ["keys", "db-2"],
   rules: ["rules?kind=schema&key=checkout/retry", "existing values match"],
   quotas: ["quotas", "service:ci"],
+  settings: ["settings", "data-dir"],
   audit: ["audit?user=reviewer", "mail/batch_size"],
   access: ["access", "expires in"],
   overview: ["overview", "mail/batch_size"],

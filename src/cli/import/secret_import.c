@@ -676,8 +676,8 @@ static void copy_config(struct import *im, bool is_auth)
     if (is_auth) {
         import_skip(im, path,
                     jsonr_get_string(there, "oidc_client_id")[0]
-                        ? "browser logins use confman's single sign-on; start the servers with "
-                          "--oidc-issuer and --oidc-client-id"
+                        ? "browser logins use confman's single sign-on; see confman settings "
+                          "set oidc-issuer=URL oidc-client-id=ID"
                         : "write it again: it may hold credentials that Vault does not give out");
         compare_issuers(im, path, there);
         json_decref(there);

@@ -26,6 +26,7 @@
 #include "node/replication/replication.h"
 #include "node/secrets/check.h"
 #include "node/secrets/secrets.h"
+#include "node/settings/settings.h"
 #include "node/vault/vault.h"
 
 enum {
@@ -103,6 +104,10 @@ static void send_facts(struct node *n, uint64_t to, uint64_t id)
         uses[i].id = id;
         peers_send(n, to, &(struct peer_frame){ .type = PEER_USE, .use = uses[i] });
     }
+    if (id)
+        peers_send(n, to,
+                   &(struct peer_frame){ .type = PEER_SETTINGS,
+                                         .settings = { id, settings_report(n, NULL, &n->turn) } });
     peers_send(n, to, &f);
 }
 
@@ -164,6 +169,8 @@ static void add_flags(struct survey *s, uint64_t from, const struct peer_frame *
             m->bad_seal_file = true;
         else if (f->type == PEER_DIR_COPIED)
             m->dir_copied = true;
+        else if (f->type == PEER_SETTINGS)
+            m->settings = settings_parse_report(f->settings.report, s->arena);
         else if (f->type == PEER_BACKUP_FAULT)
             m->backup_fault =
                 (struct peer_backup_fault){ .why = arena_copy(s->arena, f->backup_fault.why),
@@ -189,6 +196,7 @@ static uint64_t id_of_flag(const struct peer_frame *f)
            : f->type == PEER_BACKUP_FAULT  ? f->backup_fault.id
            : f->type == PEER_USE           ? f->use.id
            : f->type == PEER_DIR_COPIED    ? f->dir_copied.id
+           : f->type == PEER_SETTINGS      ? f->settings.id
                                            : 0;
 }
 
@@ -561,6 +569,7 @@ static void diagnose(struct survey *s, struct doctor_report *report)
             c->members[i].backup_fault.why = SPAN("");
     self->bad_seal_file = seal_has_bad_key_file(n);
     self->dir_copied = n->params.data_dir_is_copied;
+    self->settings = settings_parse_report(settings_report(n, NULL, &n->turn), &n->turn);
     self->reported = true;
     self->state = DOCTOR_UP;
     self->version = self->facts.version;

@@ -70,7 +70,8 @@ static const char *format_name(const struct doctor_report *r, const struct docto
 static const char *advise(const struct doctor_use *u)
 {
     if (u->kind == DOCTOR_USE_STORE)
-        return "Find out what grows, or raise --store-bytes-max or --quota-backend-bytes.";
+        return "Find out what grows, or raise store-bytes-max or quota-backend-bytes with "
+               "confman settings set.";
     if (u->kind == DOCTOR_USE_DISK)
         return "Free space on the disk of its data directory, or enlarge it.";
     if (u->kind == DOCTOR_USE_QUOTA)

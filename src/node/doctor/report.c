@@ -24,6 +24,7 @@ static const char *const check_names[DOCTOR_CHECKS] = {
     [DOCTOR_LIMITS] = "limits",
     [DOCTOR_SERVICES] = "services",
     [DOCTOR_NOTIFICATIONS] = "notifications",
+    [DOCTOR_SETTINGS] = "settings",
 };
 
 const char *doctor_check_name(enum doctor_check check)

@@ -20,7 +20,7 @@ enum {
  * status. */
 #define MEMBER_CHECKS                                                                              \
     (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
-     1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION)
+     1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION | 1u << DOCTOR_SETTINGS)
 
 static struct doctor_finding *local(struct doctor_finding *f)
 {
@@ -228,8 +228,8 @@ static void check_alarms(struct doctor_report *r)
             name);
         f->action = corrupt ? "Remove that member and add it again with an empty data directory. "
                               "Then run: confman alarm disarm"
-                            : "Delete keys and compact, or raise --quota-backend-bytes. Then run: "
-                              "confman alarm disarm";
+                            : "Delete keys and compact, or run confman settings set "
+                              "quota-backend-bytes=SIZE. Then run: confman alarm disarm";
         doctor_block_writes(r, f);
     }
     if (c->self_over_quota && !alarm_any(c->alarms, ALARM_NOSPACE)) {
@@ -242,8 +242,8 @@ static void check_alarms(struct doctor_report *r)
 
 static void check_space(struct doctor_report *r, const struct doctor_member *m)
 {
-    static const char shrink[] = "Delete keys and compact, or raise --store-bytes-max or "
-                                 "--quota-backend-bytes.";
+    static const char shrink[] = "Delete keys and compact, or raise store-bytes-max or "
+                                 "quota-backend-bytes with confman settings set.";
     static const char free_disk[] = "Free space on the disk of its data directory, or enlarge it.";
     static const char end_nospace[] =
         "Free space on the disk of its data directory, or enlarge it. The member recovers when "
@@ -564,8 +564,8 @@ static void check_settings(struct doctor_report *r)
     if (names)
         doctor_add(r, DOCTOR_COMPACTION, DOCTOR_ADVICE, NULL, "Automatic compaction is off on %s",
                    names)
-            ->action = "Memory grows with every write. Set --auto-compaction-retention on every "
-                       "member, for example to 24h.";
+            ->action = "Memory grows with every write. Run: confman settings set "
+                       "auto-compaction-retention=24h";
     bool lacks_ca = r->cluster->needs_ca && !r->cluster->has_ca && r->cluster->quorum_confirmed;
     if (lacks_ca && r->cluster->region_removed)
         doctor_add(r, DOCTOR_CERTIFICATES, DOCTOR_ERROR, NULL,
@@ -667,9 +667,8 @@ static void check_backups(struct doctor_report *r)
     else if (lacking)
         doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Scheduled backups are off on %s",
                    lacking)
-            ->action = "Set --backup-url or --backup-dir on every member, unless you run confman "
-                       "snapshot save "
-                       "regularly.";
+            ->action = "Run confman settings set backup-url=URL, or set --backup-dir on every "
+                       "member, unless you run confman snapshot save regularly.";
     if (any && !recent &&
         !(known && (leader->facts.backup_overdue || !has_backups(&leader->facts))))
         doctor_add_gap(r, 1u << DOCTOR_BACKUPS, NULL,
@@ -694,13 +693,13 @@ static void check_copies(struct doctor_report *r)
     if (keeping && any_leave)
         doctor_add(r, DOCTOR_BACKUPS, DOCTOR_WARNING, NULL,
                    "Backups are not sent off the machine by %s", keeping)
-            ->action = "Only the leader makes backups, and any member can become the leader. Set "
-                       "the same --backup-url or --backup-command on every member.";
+            ->action =
+            "Only the leader makes backups, and any member can become the leader. Run "
+            "confman settings set backup-url=URL, or give all the same --backup-command.";
     else if (keeping && matters)
         doctor_add(r, DOCTOR_BACKUPS, DOCTOR_ADVICE, NULL, "Backups exist only on the members")
-            ->action =
-            "They are lost with the members. Set --backup-url or --backup-command on every member; "
-            "see docs/operate/backup.md.";
+            ->action = "They are lost with the members. Run confman settings set backup-url=URL; "
+                       "see docs/operate/backup.md.";
     if (c->seal_key_lacks_copy && (matters || any_leave))
         doctor_add(r, DOCTOR_SEAL, DOCTOR_ADVICE, NULL,
                    "The seal key may exist only on the members")
@@ -827,6 +826,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
     check_clock_trust(out);
     check_versions(out);
     check_settings(out);
+    doctor_check_settings(out);
     check_dns_user(out);
     check_page_keys(out);
     check_recovery(out);

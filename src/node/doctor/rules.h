@@ -33,6 +33,7 @@ enum doctor_check {
     DOCTOR_LIMITS,
     DOCTOR_SERVICES,
     DOCTOR_NOTIFICATIONS,
+    DOCTOR_SETTINGS,
     DOCTOR_CHECKS
 };
 
@@ -96,6 +97,7 @@ struct doctor_member {
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     struct peer_use uses[DOCTOR_MEMBER_LIMITS]; /* `id` is 0 in those that it has not sent */
+    const struct jdoc *settings; /* its report (node/settings), or NULL */
     bool bad_seal_file;
     bool dir_copied;    /* its data directory was copied or moved, and not confirmed */
     bool backups_leave; /* its scheduled backups go to another machine */
@@ -286,6 +288,7 @@ const struct doctor_member *doctor_find_member(const struct doctor_cluster *c, u
 void doctor_check_regions(struct doctor_report *r);
 void doctor_check_limits(struct doctor_report *r);
 void doctor_write_limits_json(const struct doctor_report *r, struct jsonw *w);
+void doctor_check_settings(struct doctor_report *r);
 
 /* ---- group.c ---- */
 

@@ -43,7 +43,7 @@ static const char present[] =
 /* These name one cluster, or a place that only one cluster may write to. */
 static const char cluster_only[] =
     " backup-url backup-command sinks datacenter managed-tls-hosts "
-    "oidc-redirect-url region-failover-seconds region-hubs region-never-shed ";
+    "oidc-redirect-url ui-url region-failover-seconds region-hubs region-never-shed ";
 
 /* `confman join` has its own defaults for these, so the cluster's value is needed in any case. */
 static const char always[] = " auto-compaction-retention backup-dir audit-log ";

@@ -21,8 +21,9 @@ static bool check_available(struct vault_work *w)
     if (strcmp(w->mount.type, "oidc") != 0 && strcmp(w->mount.path, VAULT_OIDC_MOUNT) != 0)
         return VAULT_BAD(w, "this mount has the type jwt: log in at a mount of the type oidc");
     if (!settings.issuer.len)
-        return VAULT_BAD(w, "single sign-on is not set up: start the servers with --oidc-issuer "
-                            "and --oidc-client-id");
+        return VAULT_BAD(w,
+                         "single sign-on is not set up: see confman settings set oidc-issuer=URL "
+                         "oidc-client-id=ID");
     if (!auth_enabled(w->node->machine.auth))
         return vault_check_err(w, ERR_AUTH_NOT_ENABLED);
     if (settings.login_url.len)

@@ -1,5 +1,5 @@
-"""Operations on schemas, guards, projects, quotas and environments. An omitted field stays, and
-None, which is JSON's null, clears it."""
+"""Operations on schemas, guards, projects, quotas, environments and stored settings. An omitted
+field stays, and None, which is JSON's null, clears it."""
 import json
 
 from model.rules import check_content
@@ -131,6 +131,34 @@ class Quota(Step):
     def cli(self, c):
         return c.cli("quota", "set" if self.fields else "delete", "prefix", self.prefix,
                      **self.fields or {})
+
+
+class ClusterSetting(Step):
+    """Without `value`, it unsets. No step comes near these limits."""
+    name: str
+    value: str | None = None
+
+    @staticmethod
+    def pick(d, api):
+        return dict(who=pick_root(d), name=d.choice(("drafts-keep", "rollouts-keep", "audit-log")),
+                    value=d.choice(("900", "901", "many", None)))
+
+    def model(self, m):
+        m.refuse(self.who != "root", "permission")
+        m.refuse(self.name == "audit-log", "stays in the file")
+        m.refuse(self.value == "many", "not a number")
+        if self.value:
+            m.stored_settings[self.name] = self.value
+        else:
+            m.stored_settings.pop(self.name, None)
+
+    def rest(self, c):
+        return c.rest("POST", "settings", dict(settings={self.name: self.value}))
+
+    def cli(self, c):
+        if self.value:
+            return c.cli("settings", "set", self.name + "=" + self.value)
+        return c.cli("settings", "unset", self.name)
 
 
 class Environment(Step):

@@ -131,7 +131,8 @@ static int write_changes(const struct options *o, struct cli_request *r)
     }
     jsonw_object_end(&w);
     jsonw_object_end(&w);
-    dry_run_set_description("%s %s on all members", unsets(o) ? "unset" : "set", names);
+    if (dry_run_is_active())
+        dry_run_set_description("%s %s on all members", unsets(o) ? "unset" : "set", names);
     return EXIT_DONE;
 }
 

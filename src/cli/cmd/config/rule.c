@@ -17,7 +17,7 @@ static void note_hooks(const json_t *guard)
     for (size_t i = 0; i < json_array_size(gates); i++)
         hooks |= json_object_get(json_array_get(gates, i), "hook") != NULL;
     if (hooks)
-        fputs("note: rollouts need this guard's hooks in --rollout-hooks on every member\n",
+        fputs("note: rollouts need this guard's hooks in the setting rollout-hooks\n",
               stderr);
 }
 
