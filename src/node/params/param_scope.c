@@ -27,13 +27,16 @@ static const char stored[] =
     "subscribe-rate public-rate rate-limit-streams rate-limit-dns deliveries-max "
     "deliveries-keep-ms vault-leases-max dead-node-timeout-s slow-request-us "
     "notify-allow ui-url problem-delay "
-    "log-level probe-allow dns-answer-limit dns-service-ttl dns-node-ttl dns-only-passing ";
+    "log-level probe-allow dns-answer-limit dns-service-ttl dns-node-ttl dns-only-passing "
+    "region-log-bytes region-conflicts-max region-trust region-trust-strict ";
 
 /* Clients would notice if members differed in these. */
 static const char equal[] =
     " heartbeat-interval-ms election-timeout-ms leader-lease-ms datacenter backup-unencrypted "
     "reference-env reference-vault-address reference-vault-namespace client-cert-auth "
-    "client-cert-user auth-token-ttl bcrypt-cost cors consul-config-prefix ";
+    "client-cert-user auth-token-ttl bcrypt-cost cors consul-config-prefix trusted-proxies "
+    "region-log-hours region-tombstones-max region-expel-seconds region-repair-seconds "
+    "region-failover-seconds region-never-shed region-hubs ";
 
 /* The paths may differ, but a member without one does less than the others. */
 static const char present[] =
