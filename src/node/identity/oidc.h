@@ -54,7 +54,7 @@ void oidc_close(struct node *n); /* call after all calls have ended */
 void oidc_tick(struct node *n);
 bool oidc_check_settings(struct node *n, const struct params *p, char *why);
 void oidc_on_settings_changed(struct node *n, const struct params *before);
-/* True if a token of oidc-issuer may get another verdict, user or roles under `b` than under `a`. */
+/* True if a token of oidc-issuer may get another verdict, user or roles under `b`. */
 bool oidc_token_settings_differ(const struct params *a, const struct params *b);
 /* True if the key with this fingerprint is one of oidc-issuer, or no issuer has it any more. */
 bool oidc_key_is_primary_or_withdrawn(const struct node *n, uint64_t fingerprint);

@@ -189,7 +189,7 @@ static bool detect_protocol(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     size_t n = in.len < preface.len ? in.len : preface.len;
-    bool h2 = memcmp(in.data, preface.data, n) == 0;
+    bool h2 = span_equal(span_of(in.data, n), span_of(preface.data, n));
     if (h2 && n < preface.len)
         return false;
     t->protocol = h2 ? PROTOCOL_HTTP2 : PROTOCOL_HTTP1;

@@ -241,7 +241,8 @@ void call_reject_oversized(struct call *call, const struct http_request *r)
 {
     call_prepare_early_refusal(call, r);
     call_audit_oversized(call);
-    call_refuse_http(call, ERR_BODY_TOO_LARGE, net_explain_body_limit(call->node->state.serve->net, &call->arena));
+    call_refuse_http(call, ERR_BODY_TOO_LARGE,
+                     net_explain_body_limit(call->node->state.serve->net, &call->arena));
 }
 
 /* Serves status pages, the web UI and the JSON gateway. Returns false for any other path. */
