@@ -235,7 +235,8 @@ struct events events_outline_log(const struct kv *kv, const struct kv_version *v
 {
     if (v && span_starts(kv_key(v), keys_prefix(KEYS_SECRET)))
         return event_read_secret_log(v, arena);
-    if (v && span_starts(kv_key(v), keys_prefix(KEYS_ROLLOUT_STATE)))
+    if (v && span_starts(kv_key(v), keys_prefix(KEYS_ROLLOUT_STATE)) &&
+        v == kv_get(kv, kv_key(v), 0))
         return event_read_rollout_log(kv, v, arena);
     return (struct events){ NULL, 0 };
 }

@@ -87,7 +87,8 @@ struct event event_of_journal_entry(const struct journal_entry *entry);
 struct events events_of_past_write(const struct kv *kv, const struct kv_version *write,
                                    struct arena *arena);
 struct events events_of_log(const struct kv *kv, struct span key, struct arena *arena);
-/* Returns an event for each entry of the log in this version, with only its time and names. */
+/* Returns all entries of the log in this version, which may be NULL. Of a rollout, only the newest
+ * version has any. */
 struct events events_outline_log(const struct kv *kv, const struct kv_version *v,
                                  struct arena *arena);
 /* Returns the oldest write of the key that is still stored, or NULL. */

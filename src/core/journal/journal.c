@@ -16,14 +16,6 @@ struct journal {
     struct buf expected;
 };
 
-static const struct {
-    const char *kind, *action;
-} names[] = {
-#define JOURNAL(number, NAME, kind, action, page, sentence) [number] = { kind, action },
-#include "core/journal/journal.def"
-#undef JOURNAL
-};
-
 struct journal *journal_open(struct alloc *alloc)
 {
     struct journal *j = mem_zero(alloc, sizeof(*j));
@@ -123,18 +115,6 @@ struct journal_entry journal_get_entry(const struct journal *j, size_t i)
     bool read = read_line(&in, &out);
     CHECK(read);
     return out;
-}
-
-const char *journal_event_object_type_name(uint8_t event)
-{
-    CHECK(event > 0 && event < JOURNAL_WHAT_END);
-    return names[event].kind;
-}
-
-const char *journal_event_action_name(uint8_t event)
-{
-    CHECK(event > 0 && event < JOURNAL_WHAT_END);
-    return names[event].action;
 }
 
 void journal_set_membership_change_requester(struct journal *j, int64_t at_ms, struct span author)

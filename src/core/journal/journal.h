@@ -46,8 +46,6 @@ size_t journal_count(const struct journal *j);
 /* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
  * journal_add. */
 struct journal_entry journal_get_entry(const struct journal *j, size_t i);
-const char *journal_event_object_type_name(uint8_t event); /* for example "user" */
-const char *journal_event_action_name(uint8_t event);      /* for example "added" */
 
 /* Records who requested the next membership change. The Raft entry that makes the change does not
  * name a user, so the journal takes the name from here. */

@@ -8,6 +8,7 @@
  * taken, and a segment grows in small steps without a look at its keys. The last slot is free. */
 #include "core/kv/kv_int.h"
 #include "base/hash.h"
+#include "core/kv/key_id.h"
 
 enum {
     SEGMENT_KEYS = 512, /* on the average, before another one is made */
@@ -210,6 +211,20 @@ struct kv_key *kv_index_get(const struct kv_index *x, struct span key)
         if (span_equal(key_span(key_in(*at)), key))
             return key_in(*at);
     return NULL;
+}
+
+uint64_t kv_key_id(const struct kv *kv, struct span key)
+{
+    return hash_of(&kv->index, key);
+}
+
+struct span kv_key_by_id(const struct kv *kv, uint64_t id)
+{
+    const struct kv_segment *s = segment_of(&kv->index, id);
+    for (const uint64_t *at = &s->slots[seek(s, id & ~ADDRESS)]; *at < (id | ADDRESS); at++)
+        if (hash_of(&kv->index, key_span(key_in(*at))) == id)
+            return key_span(key_in(*at));
+    return SPAN_NONE;
 }
 
 /* Returns the key that probably has this hash, or NULL. It does not read the key's memory. */

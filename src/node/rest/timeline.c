@@ -1,4 +1,5 @@
-/* GET /v1/timeline: scans the store in steps, sharing a small time budget among all requests. */
+/* GET /v1/timeline: keeps the index of events up to date, and runs the queries in steps that share
+ * a small time budget. */
 #include <stddef.h>
 #include "base/check.h"
 #include "api/rest/change/timeline.h"
@@ -22,11 +23,11 @@ struct timeline_scan {
 struct looks {
     VEC(struct timeline_scan *) items;
     size_t turn;
+    struct timeline_index *index;
 };
 
-static bool may_read_key(void *context, struct span key)
+static bool may_read_key(const struct timeline_scan *x, struct span key)
 {
-    const struct timeline_scan *x = context;
     /* The scan asks only about the keys of the query's project. */
     if ((x->is_member && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
                           span_starts(key, keys_prefix(KEYS_ENV_OWN)) ||
@@ -37,10 +38,22 @@ static bool may_read_key(void *context, struct span key)
     return call_may_access_list_item(&x->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
-static bool may_read_range(const void *context, struct span key, struct span end)
+static bool may_read(const void *context, struct span key, struct span end)
 {
     const struct timeline_scan *x = context;
+    if (!end.len)
+        return may_read_key(x, key);
     return call_may_access_list_item(&x->request, (struct call_resource){ CALL_READ, key, end });
+}
+
+static bool is_member(const void *context, struct span project)
+{
+    const struct timeline_scan *x = context;
+    struct node *n = x->request.call->node;
+    struct project_role role;
+    return project_role_of(n->machine.auth, x->request.user, project, &role) &&
+           role.kind <= PROJECT_OWNER &&
+           project_owns_role(n->machine.kv, project_role_name(role, &n->turn), &n->turn);
 }
 
 static void on_call_ended(struct call_request *request)
@@ -61,7 +74,7 @@ static void respond(struct timeline_scan *x)
     struct call *call = x->request.call;
     struct http_answer a;
     if (x->is_member || may_read_key(x, keys_prefix(KEYS_AUDIT)))
-        timeline_add_journal_entries(x->timeline, call->node->machine.journal);
+        timeline_add_journal_entries(x->timeline, call->node->machine.journal, &call->arena);
     const struct regions *regions = call->node->machine.regions;
     call->rest->timeline->undoes_by_time =
         regions &&
@@ -81,10 +94,7 @@ static void find_membership(struct timeline_scan *x)
     struct call *call = x->request.call;
     const struct machine *m = &call->node->machine;
     struct span project = call->rest->timeline->project;
-    struct project_role role;
-    x->is_member = project_role_of(m->auth, x->request.user, project, &role) &&
-                   role.kind <= PROJECT_OWNER &&
-                   project_owns_role(m->kv, project_role_name(role, &call->arena), &call->arena);
+    x->is_member = is_member(x, project);
     x->audits = project_may_audit(m->kv, m->auth, x->request.user, project, &call->arena);
 }
 
@@ -101,7 +111,7 @@ static void run(struct call_request *request)
     } else if (n->state.looks->items.n >= SCANS_MAX) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else {
-        x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
+        x->timeline = timeline_open(&n->alloc, request->call->rest->timeline, kv_revision(n->machine.kv));
         VEC_PUSH(&n->state.looks->items, &n->alloc, x);
         node_schedule_immediate_loop_iteration(n);
     }
@@ -130,25 +140,40 @@ void timeline_handle_rest(struct call *call)
 static bool step(struct node *n)
 {
     struct looks *all = n->state.looks;
-    if (!all->items.n)
-        return false;
+    bool is_indexing = timeline_index_step(all->index, n->machine.kv);
+    if (!all->items.n || !timeline_index_has(all->index, 0))
+        return is_indexing;
     loop_spend(n->loop, STEP_US);
     do {
         struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
-        const struct timeline_callbacks sight = { .may = may_read_key,
-                                                  .may_read_range = may_read_range,
-                                                  .context = x };
-        bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
+        const struct event_reader reader = { may_read, is_member, x };
+        bool more = timeline_step(x->timeline, all->index, n->machine.kv, &reader, &n->apply);
         arena_reset(&n->apply);
         if (!more)
             call_resume(&x->request);
     } while (all->items.n && loop_left(n->loop));
-    return all->items.n > 0;
+    return is_indexing || all->items.n > 0;
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    timeline_index_note(n->state.looks->index, d->own, d->n_own);
+}
+
+static void tick(struct node *n)
+{
+    timeline_index_tick(n->state.looks->index);
+}
+
+static void reset(struct node *n)
+{
+    timeline_index_reset(n->state.looks->index);
 }
 
 static bool open(struct node *n)
 {
     n->state.looks = mem_zero(&n->alloc, sizeof(*n->state.looks));
+    n->state.looks->index = timeline_index_open(&n->alloc);
     return true;
 }
 
@@ -156,10 +181,11 @@ static void close(struct node *n)
 {
     struct looks *all = n->state.looks;
     CHECK(!all->items.n);
+    timeline_index_close(all->index);
     VEC_CLOSE(&all->items, &n->alloc);
     mem_free(&n->alloc, all, sizeof(*all));
 }
 
 const struct subsystem timeline_subsystem = {
-    .name = "timeline", .open = open, .close = close, .step = step
+    .name = "timeline", .open = open, .close = close, .changed = changed, .ours_alone = true, .dropped = reset, .installed = reset, .step = step, .tick = tick,
 };

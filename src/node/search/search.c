@@ -8,7 +8,7 @@
 #include "core/flagset/segment.h"
 #include "core/keys/keys.h"
 #include "core/secret/secret.h"
-#include "core/timeline/timeline.h"
+#include "core/event/event.h"
 #include "node/call/pipeline.h"
 #include "node/host/host.h"
 #include "node/registry/registry.h"
@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_is_new_secret_version(kv, first, scratch);
+    bool known = i < n || event_is_new_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 

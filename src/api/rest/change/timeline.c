@@ -2,16 +2,13 @@
  * revision, or a single occurrence that is not a change of a key. */
 #include "api/rest/change/change.h"
 #include "api/rest/change/timeline.h"
-#include "base/check.h"
 #include "base/format.h"
 #include "core/config/change/origin.h"
-#include "core/flagset/flagset.h"
-#include "core/flagset/segment.h"
 
 enum {
     EVENTS_DEFAULT = 50,
     EVENTS_MAX = 500,
-    KINDS_BYTES_MAX = 256,
+    KINDS_BYTES_MAX = 512,
     MINUTE_MS = 60 * 1000,
     AROUND_MINUTES = 30,
     AROUND_MINUTES_MAX = 7 * 24 * 60,
@@ -21,6 +18,7 @@ enum {
 
 struct query_parser {
     struct timeline_query *query;
+    struct arena *arena;
     const char **detail;
     int64_t around_ms, minutes;
     bool around;
@@ -88,14 +86,11 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     }
     if (span_is(name, "kind")) {
         *a->detail =
-            "kind must be one or more of these, with commas between: config, flag, "
-            "flagset, rollout, environment, schema, guard, project, share, secret, namespace, "
-            "transit key, service account, maintenance, authentication, user, role, alarm, "
-            "quota, member, cluster";
+            arena_format(a->arena, "kind must be one or more of these, with commas between: %s",
+                         event_kind_names(a->arena));
         q->kinds = value;
-        return value.len <= KINDS_BYTES_MAX && timeline_change_kind_filter_is_valid(value)
-                   ? ERR_OK
-                   : ERR_BAD_REQUEST;
+        return value.len <= KINDS_BYTES_MAX && timeline_kinds_are_valid(value) ? ERR_OK
+                                                                               : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
                  "name project environment by kind late limit before";
@@ -121,7 +116,7 @@ enum err rest_parse_timeline_request(const struct http_request *http, struct are
                                      struct rest_call *c, const char **detail)
 {
     struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
-    struct query_parser a = { .query = q, .detail = detail, .minutes = AROUND_MINUTES };
+    struct query_parser a = { .query = q, .arena = arena, .detail = detail, .minutes = AROUND_MINUTES };
     q->until_ms = INT64_MAX;
     q->limit = EVENTS_DEFAULT;
     *detail = "a percent escape in the query is not valid";
@@ -147,7 +142,7 @@ static enum err read_undo_filter(struct timeline_query *q, const struct jdoc *bo
         return e;
     q->has_scope = q->scope.len || jdoc_get(body, "environment");
     *detail = "/kind: must be kinds of the timeline, such as config or flag, with commas between";
-    return timeline_change_kind_filter_is_valid(q->kinds) ? ERR_OK : ERR_BAD_REQUEST;
+    return timeline_kinds_are_valid(q->kinds) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 static enum err read_undo_target(struct undo *u, const struct jdoc *body, const char **detail)
@@ -191,38 +186,27 @@ enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_cal
 
 /* ---- responses ---- */
 
-static const char *scope_name(const struct timeline_change *c)
+static void write_change(struct jsonw *w, const struct event *e, struct arena *arena)
 {
-    return !c->line && c->row == KEYS_SECRET ? "namespace" : "environment";
-}
-
-static void write_change(struct jsonw *w, const struct timeline_change *c, const struct kv *kv,
-                         struct arena *arena)
-{
-    const struct kv_version *v[2];
+    bool off = e->kind == EVENT_FLAG_SWITCHED_OFF, on = e->kind == EVENT_FLAG_SWITCHED_ON;
     jsonw_object(w);
-    struct span name = c->name;
-    bool is_segment = !c->line && c->row == KEYS_FLAG && segment_strip_suffix(&name);
-    jsonw_put_text_if_set(w, "kind", span_text(is_segment ? "segment" : timeline_kind_name(c)));
-    jsonw_put_text_if_set(w, "action", span_text(timeline_action_name(c)));
-    jsonw_put_text_if_set(w, scope_name(c), c->scope);
-    jsonw_put_text_if_set(w, "name", name);
-    jsonw_put_text_if_set(w, "about", c->more);
-    if (!c->line && c->row == KEYS_FLAG && c->action == TIMELINE_CHANGED) {
-        struct span key = ARENA_JOIN(arena, keys_prefix(KEYS_FLAG), c->scope, SPAN("/"), c->name);
-        bool known = kv_versions(kv, key, c->place.revision, v, 2) == 2;
-        bool off = known && flagset_is_flag_switched_off(kv_value(v[0]), arena);
-        if (known && off != flagset_is_flag_switched_off(kv_value(v[1]), arena))
-            jsonw_put_string(w, "switched", off ? "off" : "on");
-    }
-    jsonw_put_number_if_set(w, "version", c->version);
+    jsonw_put_string(w, "kind", event_rows[e->kind].kind);
+    jsonw_put_string(w, "action", event_rows[off || on ? EVENT_FLAG_CHANGED : e->kind].action);
+    jsonw_put_text_if_set(w, "environment", e->environment);
+    jsonw_put_text_if_set(w, "namespace", e->name_space);
+    jsonw_put_text_if_set(w, "name", e->object);
+    jsonw_put_text_if_set(w, "about", e->details);
+    jsonw_put_string_if_set(w, "switched", off ? "off" : on ? "on" : NULL);
+    jsonw_put_number_if_set(w, "version", e->is_of_set ? 0 : e->number);
+    jsonw_put_text(w, "sentence", event_sentence(e, arena));
+    jsonw_put_text(w, "page", event_page(e, arena));
     jsonw_object_end(w);
 }
 
 /* Writes the body for /v1/rollback. It has the query's filters, so that it undoes only what the
  * event shows. */
 static void write_undo(struct jsonw *w, const struct timeline_query *query,
-                       const struct timeline_change *c)
+                       const struct timeline_item *c)
 {
     jsonw_put_object(w, "undo");
     if (query->undoes_by_time)
@@ -237,57 +221,45 @@ static void write_undo(struct jsonw *w, const struct timeline_query *query,
     jsonw_object_end(w);
 }
 
-static void write_event(struct jsonw *w, const struct timeline_query *query,
-                        const struct timeline_change *c, size_t n, const struct kv *kv,
-                        struct arena *arena)
+static void write_item(struct jsonw *w, const struct timeline_query *query,
+                       const struct timeline_item *item, const struct kv *kv, struct arena *arena)
 {
     jsonw_object(w);
-    jsonw_put_time(w, "time", c->place.at_ms);
-    if (timeline_change_was_late(c))
-        jsonw_put_time(w, "written_at", c->written_ms);
-    jsonw_put_number_if_set(w, "revision", c->place.revision);
-    jsonw_put_text_if_set(w, "by", c->by);
-    jsonw_put_text_if_set(w, "change_log", c->why);
-    origin_write_json(w, c->origin, kv, arena);
+    jsonw_put_time(w, "time", item->place.at_ms);
+    if (item->written_ms < item->place.at_ms)
+        jsonw_put_time(w, "written_at", item->written_ms);
+    jsonw_put_number_if_set(w, "revision", item->place.revision);
+    jsonw_put_text_if_set(w, "by", item->by);
+    jsonw_put_text_if_set(w, "change_log", item->why);
+    origin_write_json(w, item->draft ? &(struct origin){ item->draft, item->written_ms } : NULL, kv, arena);
     jsonw_put_array(w, "changes");
-    for (size_t i = 1; i <= n; i++) /* lists the changes oldest first */
-        write_change(w, &c[n - i], kv, arena);
+    for (size_t i = 0; i < item->n; i++)
+        write_change(w, item->events[i], arena);
     jsonw_array_end(w);
-    jsonw_put_number_if_set(w, "more", c->event ? (int64_t)(c->event->total - n) : 0);
-    if (c->event && c->event->has_undoable && !c->event->excludes_undo)
-        write_undo(w, query, c);
+    jsonw_put_number_if_set(w, "more", (int64_t)(item->total - item->n));
+    if (item->has_undoable && !item->excludes_undo)
+        write_undo(w, query, item);
     jsonw_object_end(w);
-}
-
-/* Returns how many changes at the start of `c` belong to one event, which is at least 1. */
-static size_t event_size(const struct timeline_change *c, size_t left)
-{
-    size_t n = 1;
-    while (n < left && c->event && c[n].event == c->event)
-        n++;
-    return n;
 }
 
 void rest_respond_timeline(const struct timeline_query *query, struct timeline *t,
                            const struct kv *kv, struct arena *arena, struct http_answer *out)
 {
-    size_t n, at = 0, n_listed = 0;
-    bool cut;
-    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
+    size_t n;
+    bool has_more;
+    struct timeline_item *const *items = timeline_page(t, &n, &has_more);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
-    for (size_t size; at < n && n_listed < (size_t)query->limit; at += size, n_listed++) {
-        size = event_size(c + at, n - at);
-        if (cut && n_listed && at + size == n)
-            /* The scan hit its limit, so the last event may lack some changes. Leave it for the
-             * next page. */
-            break;
-        write_event(w, query, c + at, size, kv, arena);
-    }
+    for (size_t i = 0; i < n; i++)
+        write_item(w, query, items[i], kv, arena);
     jsonw_array_end(w);
-    if (at < n || cut) {
-        CHECK(at > 0);
-        struct timeline_position p = c[at - 1].place;
+    jsonw_put_array(w, "kinds");
+    for (enum event_kind kind = 0; kind < EVENT_KINDS; kind++)
+        if (event_first_of_kind(kind) == kind)
+            jsonw_text(w, span_text(event_rows[kind].kind));
+    jsonw_array_end(w);
+    if (has_more) {
+        struct timeline_position p = items[n - 1]->place;
         const char *rank = p.rank ? arena_format(arena, "-%lld", (long long)p.rank) : "";
         jsonw_put_text(w, "next_before",
                        arena_format_span(arena, "%lld-%lld%s", (long long)p.at_ms,
