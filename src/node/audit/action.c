@@ -11,6 +11,7 @@
 #include "base/number.h"
 #include "base/text.h"
 #include "core/catalog/catalog.h"
+#include "core/event/event.h"
 #include "node/call/pipeline.h"
 
 #define PICK(table, i) ((size_t)(i) < sizeof(table) / sizeof(*(table)) ? (table)[i] : NULL)

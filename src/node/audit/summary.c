@@ -79,6 +79,20 @@ static void describe_auth(struct action *a, const struct call *call, const struc
         a->tail = ARENA_JOIN(a->arena, SPAN(": "), held);
 }
 
+/* Uses the words of the event: "moved the home of confman/ from a to b, by force". */
+static void describe_region(struct action *a, const struct region_rest_request *q)
+{
+    if (q->verb != REGIONS_HOME && q->verb != REGIONS_REMOVE)
+        return;
+    a->id = q->verb == REGIONS_HOME ? "home.move" : "region.remove";
+    a->object = q->verb == REGIONS_HOME ? q->prefix : q->name;
+    if (q->verb == REGIONS_HOME)
+        a->tail =
+            ARENA_JOIN(a->arena, span_text(q->from.len ? " from " : ""), q->from, SPAN(" to "), q->name);
+    if (q->force)
+        a->tail = ARENA_JOIN(a->arena, a->tail, SPAN(", by force"));
+}
+
 void action_of_name(struct action *a, const char *name, const struct call *call,
                     const struct request *r)
 {
@@ -91,6 +105,8 @@ void action_of_name(struct action *a, const char *name, const struct call *call,
         describe_auth(a, call, r);
     else if (r && (r->type == REQUEST_LIMIT_SET || r->type == REQUEST_LIMIT_DELETE))
         a->object = r->limit.name;
+    else if (strcmp(name, "region") == 0)
+        describe_region(a, call->rest->regions);
 }
 
 static bool is_plain(uint8_t c)
@@ -159,7 +175,7 @@ static void put_list(struct buf *b, const char *start, const struct span *items,
 static void put_objects(struct buf *b, const struct action *a, struct span noun, struct span object)
 {
     struct span words = look_up(
-        "permission=permissions_of_role password=password_of account_key=a_key_of_account", noun);
+        "permission=permissions_of_role password=password_of home=the_home_of account_key=a_key_of_account", noun);
     object = a->n > 1 && span_is(noun, "object") ? SPAN_NONE : object;
     bool names_first = a->n > 1 && !object.len;
     put_after(b, " ", names_first ? a->names[0] : SPAN_NONE);

@@ -4,6 +4,7 @@
  * change or an unanswered statement, the next password waits 30 seconds. The leader also logs in
  * with the published password every five minutes, and replaces it if it is refused. */
 #include "base/map.h"
+#include "core/event/event.h"
 #include "base/vec.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"
@@ -144,6 +145,12 @@ static enum err plan_publication(struct node *n, struct txn *txn, const struct d
             e = secrets_plan_login(n, txn, name_space, path, next->accounts[next->active], password,
                                    &next->version);
         wipe(password);
+        struct event done = { .kind = EVENT_ROTATION_DONE, .project = name_space, .object = path };
+        if (machine_supports(&n->machine, FEATURE_0_5))
+            (void)event_record(
+                txn, n->machine.kv, &done,
+                arena_format_span(&n->turn, "%lld-%.*s", (long long)kv_revision(n->machine.kv),
+                                  SPAN_ARG(next->name)));
     }
     rotation_txn_put(n, txn, next);
     return e;

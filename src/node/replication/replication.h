@@ -198,6 +198,7 @@ struct region_admin_task {
      * federation's id and any missing URLs. */
     struct region_change change;
     struct span prefix, region;
+    struct span actor; /* the user who asks for it; may be empty */
     bool force;
     bool dry_run; /* only preview the change; used when adding a region */
     bool shard;

@@ -1,6 +1,7 @@
 /* replication_int: declarations shared by the files of this module. All work is triggered by frames
  * and by one timer, so a server without regions spends no time on it. */
 #pragma once
+#include "core/event/regions.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "core/region/repair/sync.h"
@@ -301,6 +302,7 @@ struct replication {
     struct trust trust;
     int64_t first_tick_ms; /* when this member first ran with a region table */
     struct alarms_raised alarms;
+    struct move_notes moves;
     VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;

@@ -456,6 +456,8 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
     }
     if (here && t->task.force)
         m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
+    event_note_move(&r->moves, r->n->machine.regions, m.prefix, t->task.region,
+                    m.kind == REGION_MOVE_FORCE ? "by force" : "handed over", t->task.actor);
     t->proposed = region_propose_home_region_change(r, &m, &t->proposer.waiter);
     region_task_schedule_next_step(r, t, home_wait);
 }
@@ -550,6 +552,7 @@ struct region_admin_task_run *region_task_start(struct node *n,
     arena_open(&t->arena, &n->alloc);
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
+    t->task.actor = arena_copy(&t->arena, task->actor);
     t->task.change = (struct region_change){ 0 };
     region_task_schedule_next_step(r, t, begin_task);
     if (task->kind == REGION_TASK_CHANGE) {

@@ -101,6 +101,8 @@ static void take_over_lost_homes(struct replication *r, const struct region_tabl
             !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
             continue;
         struct region_home_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
+        event_note_move(&r->moves, r->n->machine.regions, m.prefix, region_own_name(r),
+                        "automatically", SPAN_NONE);
         if (region_propose_home_region_change(r, &m, NULL) == ERR_OK)
             slog(SLOG_WARN, "this region is taking over from an unreachable home region",
                  "prefix=%s from=%.*s", slog_quote(arena_text(&r->n->turn, rule->prefix)),
@@ -343,6 +345,19 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
     scrub_conflicts(r);
 }
 
+/* If the write is refused, the next second tries again. */
+static void record_events(struct replication *r)
+{
+    struct node *n = r->n;
+    struct txn t = { .arena = &n->turn };
+    if (!replica_is_caught_up_leader(n) || !machine_supports(&n->machine, FEATURE_0_5) ||
+        !regions_local_name(n->machine.regions).len)
+        return;
+    event_record_regions(&t, n->machine.kv, n->machine.regions, &r->moves, loop_wall_ms(n->loop));
+    if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
+        return;
+}
+
 void region_run_periodic_maintenance(struct replication *r)
 {
     struct node *n = r->n;
@@ -359,5 +374,6 @@ void region_run_periodic_maintenance(struct replication *r)
     else
         r->proof = 0;
     store_backup_note(r);
+    record_events(r);
     region_alarms_reevaluate_all(r);
 }

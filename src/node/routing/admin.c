@@ -207,6 +207,12 @@ static void run_task(struct call *call)
 {
     struct region_admin_task task = task_of(call);
     struct task *t = ARENA_NEW(&call->arena, struct task);
+    struct request who = { .type = REQUEST_TXN };
+    const struct regions *regions = call->node->machine.regions;
+    task.actor = login_set_request_author(call, &who) == ERR_OK ? who.author : SPAN_NONE;
+    if (task.kind == REGION_TASK_HOME) /* The audit record is written after the move. */
+        call->rest->regions->from =
+            arena_copy(&call->arena, region_get_key_placement(regions, task.prefix).home);
     t->call = call;
     t->running = region_task_start(call->node, &task, on_task_done, t);
     call_expect_wait(call);
