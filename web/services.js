@@ -141,8 +141,10 @@ const suspects = async (name, time) => {
   // The bound is exclusive, and a change in the millisecond of the failure counts.
   const until = Date.parse(time || "") + 1;
   if (!until) return [];
-  const query = queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 });
-  // This query makes the server scan all its keys, so the response is cached for a while.
+  // A draft changes nothing until it is published.
+  const kind = "config,flag,secret,rollout,schema,guard,maintenance";
+  const query = queryOf({ prefix: `${name}/`, kind, since: until - CAUSE_MS, until, limit: 3 });
+  // Each refresh of the findings asks again, so the response is cached for a while.
   if (!suspected.has(query)) {
     suspected.set(
       query,

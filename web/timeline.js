@@ -1,10 +1,11 @@
 // The timeline view: all changes around a point in time, with their authors, the clients that use
 // them, and undo.
 import { readBy } from "./deliveries.js";
-import { h, button, bytes, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
+import { h, button, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
 import { environments } from "./environments.js";
 import { difference, reviewOf, shortChange, versions } from "./history.js";
 import { get, queryOf } from "./http.js";
+import { ICONS } from "./icons.js";
 import { List } from "./list.js";
 import {
   bar,
@@ -29,48 +30,12 @@ const PAGE = 50,
   EVERY_MS = 10000,
   PAUSE_MS = 250,
   VALUES_KEPT = 2000;
-/**
- * Maps each kind of change to its view, which also determines its icon.
- * @type {Record<string, string>}
- */
-const HOMES = {
-  config: "configs",
-  environment: "configs",
-  flag: "flags",
-  flagset: "flags",
-  schema: "rules",
-  guard: "rules",
-  secret: "secrets",
-  namespace: "secrets",
-  "transit key": "secrets",
-  maintenance: "services",
-  user: "access",
-  role: "access",
-  authentication: "access",
-  "service account": "access",
-  quota: "quotas",
-  rollout: "rollouts",
-};
 /** @type {import("./parts.js").Choice[]} */
 const WINDOWS = [
   ["5", "± 5 min"],
   ["", "± 30 min"],
   ["180", "± 3 h"],
   ["1440", "± 1 day"],
-];
-
-/** @type {import("./parts.js").Choice[]} */
-const KINDS = [
-  ["", "All kinds"],
-  ["config,environment", "Configs"],
-  ["flag,flagset", "Flags"],
-  ["secret,namespace,transit key", "Secrets"],
-  ["rollout", "Rollouts"],
-  ["schema,guard", "Schemas and guards"],
-  ["maintenance", "Maintenance"],
-  ["user,role,authentication,service account", "Users and roles"],
-  ["quota", "Quotas"],
-  ["member,alarm,cluster", "Cluster"],
 ];
 
 /** @type {(change: any) => boolean} */
@@ -82,18 +47,8 @@ const idOf = ({ time, revision, changes: [c] }) =>
   );
 /** @type {(event: any) => string} */
 export const eventAddress = (e) => address("timeline", { around: e.time, event: idOf(e) });
-/**
- * Splits the `about` field of a rollout's event, such as "rollout 3, wave 2 of 4", into
- * "rollout 3" and "wave 2 of 4". Events before the first wave have no second part.
- * @type {(about: string) => string[]}
- */
-const rolloutAndWave = (about) => about.split(", ");
 /** @type {(change: any) => string} */
-const nameOf = ({ kind, name = "", about }) => {
-  if (kind === "rollout") return `${rolloutAndWave(about)[0]} of ${name}`;
-  if (kind === "maintenance") return `maintenance of ${name.split("/").pop()}`;
-  return hasValue({ kind }) ? name : kind === "flagset" ? "segments" : `${kind} ${name}`.trim();
-};
+const nameOf = (c) => (hasValue(c) ? c.name : `${c.kind} ${c.name || ""}`.trim());
 /** @type {(event: any) => string} */
 export const subjectOf = (e) =>
   nameOf(e.changes[0]) +
@@ -134,53 +89,38 @@ export async function addValues(events) {
   return events;
 }
 /** @type {(change: any) => string} */
-const actionOf = (c) => {
-  if (c.switched) return `switched ${c.switched}`;
-  if (c.kind === "maintenance") return c.action === "deleted" ? "ended" : "began";
-  if (c.kind === "rollout") {
-    const wave = rolloutAndWave(c.about)[1],
-      action = c.action === "undone" ? "rolled back" : c.action;
-    return wave ? `${action} ${c.action === "advanced" ? "to" : "in"} ${wave}` : action;
-  }
-  if (c.kind === "quota" && c.about)
-    return (
-      `${c.action}: ` +
-      `${c.about.replace(/\d+ bytes/, (/** @type {string} */ x) => bytes(parseInt(x)))}`
-    );
-  return c.about ? `${c.action}: ${c.about}` : c.action;
+const actionOf = (c) => (c.switched ? `switched ${c.switched}` : c.action);
+/**
+ * Returns the icon of the view that shows a change. A view of one object has that of its list.
+ * @type {(change: any) => string}
+ */
+const iconOf = ({ page }) => {
+  const view = page.slice(2).split("?")[0];
+  return [view, `${view}s`].find((name) => name in ICONS) || "overview";
 };
 /**
- * Returns the environment of a change, or the namespace of a secret unless it is the default one.
- * @type {(change: any) => string | undefined}
+ * Returns the server's sentence for a single change, unless its values say more.
+ * @param {any} e
  */
-const scopeOf = (c) =>
-  c.kind === "secret" && c.namespace !== "secret" ? c.namespace : c.environment;
-/** @param {any} e */
 export function eventLine(e) {
   const [c] = e.changes,
-    where = [...new Set(e.changes.map(scopeOf))].filter(Boolean).join(", "),
+    where = [...new Set(e.changes.map((/** @type {any} */ x) => x.environment))].filter(Boolean),
     sameAction = !e.more && new Set(e.changes.map(actionOf)).size === 1;
-  const action = sameAction ? actionOf(c) : "changed",
-    text = `${where && ` in ${where}:`} ${e.words || action}`;
+  const action = e.words || (sameAction ? actionOf(c) : "changed"),
+    isSentence = e.changes.length === 1 && !e.words,
+    name = isSentence ? "" : subjectOf(e),
+    text = isSentence ? c.sentence : `${where.length ? ` in ${where.join(", ")}:` : ""} ${action}`;
   return [
-    icon(HOMES[c.kind] || "overview"),
+    icon(iconOf(c)),
     h(
       "span",
-      { class: "cut event", title: subjectOf(e) + text },
-      h("span", { class: "name" }, subjectOf(e)),
-      hint(text),
+      { class: "cut event", title: name + text },
+      isSentence ? text : [h("span", { class: "name" }, name), hint(text)],
       e.by && h("span", { class: "hint author" }, `, by ${e.by}`),
     ),
   ];
 }
 
-/** @type {(change: any) => string} */
-const homeOf = ({ kind, name, environment, namespace, about }) => {
-  if (kind === "rollout") return address("rollouts", { id: parseInt(about.split(" ")[1]) });
-  if (kind === "config") return address("configs", { key: name, environment, tab: "history" });
-  if (kind === "flag") return address("flag", { name, environment, tab: "history" });
-  return address(HOMES[kind] || "overview", kind === "secret" ? { namespace, path: name } : {});
-};
 /** @type {(event: any) => string} */
 const peopleOf = ({ author, approvers = [], by = "unknown" }) =>
   [...new Set([author, ...approvers, by])].filter(Boolean).join(", ");
@@ -244,7 +184,9 @@ export async function timeline(view) {
   const where = select("Environment", [["", "All environments"], ...names], "", (environment) =>
     view.set({ environment }),
   );
-  const kinds = select("Kind", KINDS, "", (kind) => view.set({ kind }));
+  const kinds = select("Kind", [["", "All kinds"]], "", (kind) => view.set({ kind }));
+  const offer = (/** @type {string} */ kind) =>
+    [...kinds.options].some((x) => x.value === kind) || kinds.add(new Option(kind));
   const older = button("Older changes", () => ((limit += PAGE), read()), { hidden: true });
   const clear = () => view.set({ find: "", around: "", by: "", environment: "", kind: "" });
   const latest = button("Latest", () => view.set({ around: "" }), { class: "quiet" });
@@ -296,6 +238,7 @@ export async function timeline(view) {
       do {
         const page = await get(`/v1/timeline?${queryOf({ ...query, before, limit: PAGE })}`);
         events.push(...(await addValues(page.items)));
+        page.kinds.forEach(offer);
         before = page.next_before || "";
       } while (before && events.length < limit);
       if (mine !== asked) return;
@@ -351,12 +294,7 @@ export async function timeline(view) {
           h(
             "div",
             { class: "group" },
-            h(
-              "p",
-              {},
-              link(nameOf(c), homeOf(c)),
-              ` ${actionOf(c)}${c.environment ? ` in ${c.environment}` : ""}`,
-            ),
+            h("p", {}, link(c.sentence, c.page)),
             values[i].length === 1 &&
               values[i][0].version > 1 &&
               hint("The previous version is not available, so the whole value is shown."),
@@ -368,15 +306,15 @@ export async function timeline(view) {
       ],
       footer: undoable(e)
         ? button("Undo…", () => back(id), { class: "danger-text" })
-        : link(hasValue(first) ? "Open history" : "Open", homeOf(first), "button"),
+        : link(hasValue(first) ? "Open history" : "Open", first.page, "button"),
     });
   }
   const soon = debounced(PAUSE_MS, read);
   view.watch(["find", "around", "minutes", "by", "environment", "kind"], () => {
     if (document.activeElement !== around) around.value = localTime(view.get("around"));
     [by.value, span.value, where.value] = ["by", "minutes", "environment"].map((x) => view.get(x));
+    offer(view.get("kind"));
     kinds.value = view.get("kind");
-    if (kinds.selectedIndex < 0) kinds.add(new Option(view.get("kind"), undefined, false, true));
     span.hidden = latest.hidden = !view.get("around");
     limit = PAGE;
     if (asked) soon();

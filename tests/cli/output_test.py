@@ -76,8 +76,10 @@ class ListOutputTest(CommandTest):
                    "the first wave")
         self.cli("rollout", "abort", str(rollout))
         shown = "\n".join(self.terminal("timeline", "--kind", "rollout"))
-        for action in "started", "advanced to wave 1 of 2", "rolled back in wave 1 of 2":
-            self.assertRegex(shown, f"(?m)rollout {rollout} of default/waved {action}$")
+        for action, wave in (("was started", ""), ("has advanced", ", wave 1 of 2"),
+                             ("was rolled back", ", wave 1 of 2")):
+            self.assertIn(f"The rollout of waved {action} in default (rollout {rollout}{wave})",
+                          shown)
 
     def test_times_and_sizes(self):
         self.cli("secret", "put", "timed", "a=b")

@@ -289,3 +289,20 @@ def previews_load_what_their_parent_does(world, step):
                      {item["key"]: item.get("unresolved", item["value"]) for item in items},
                      {key: m.resolve("dev", key) for key in m.names("dev")
                       if key.startswith("shop/")})
+
+
+@promise(lambda m, keys: (m.users, m.grants, repr(m.values), repr(m.drafts)))
+def the_timeline_shows_only_what_may_be_read(world, step):
+    """It asks for one user at a time, because most steps give it a reason to run."""
+    m = world.m
+    users = sorted(who for who in m.users if who in world.tokens)
+    who = users[len(step.new_keys) % len(users)]
+    page = world.rest.ask("GET", "timeline?kind=config,flag,draft,rollout&limit=8",
+                          token=world.tokens[who])
+    changes = [c for item in page.json.get("items", ()) for c in item["changes"]]
+    shown = {(c["environment"], name) for c in changes if c.get("environment") in m.parents
+             for name in (c["about"].split(" and ")[0].split(", ") if c["kind"] == "draft" else
+                          [c["name"]]) if name.startswith(("shop/", "shop.", "misc/", "misc."))}
+    known = {(env, name) for env, name in shown if m.source(env, name)}
+    expect_equal(f"what the timeline shows {who} without a permission",
+                 {(env, name) for env, name in known if not m.may(who, "read", env, name)}, set())

@@ -68,7 +68,7 @@ async function weekInBrowser() {
 function recordsOf(project) {
   const list = (noun) => run("root", project, `${noun} --json`).trim().split("\n");
   const timeline = JSON.parse(list("timeline").join("")).items.map((x) => [
-    x.changes.map((c) => [c.kind, c.action, c.environment, c.name, c.version]),
+    x.changes.map((c) => [c.kind, c.action, c.environment, c.about || c.name, c.version]),
     [x.by, x.author, x.approvers],
   ]);
   const audit = list("audit")

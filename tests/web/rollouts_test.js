@@ -36,8 +36,8 @@ module.exports = {
     await page.getByText("Rolled back in wave 1 of 3. Too slow.").waitFor();
     assert.equal(await value(), false);
     await page.visit("#/timeline?kind=rollout&find=rolled");
-    for (const action of ["started", "advanced to wave 1 of 3", "rolled back in wave 1 of 3"])
-      await page.getByTitle(new RegExp(`^rollout \\d+ of rolled in default: ${action}$`)).waitFor();
+    for (const action of ["was started", "has advanced", "was rolled back"])
+      await page.getByTitle(`The rollout of rolled ${action} in default (rollout `).waitFor();
     await api("DELETE", `drafts/${id}`);
     await api("DELETE", "flags/rolled");
     await close(page);

@@ -112,9 +112,9 @@ module.exports = {
     assert.deepStrictEqual(await page.getByRole("columnheader").allTextContents(), ["Path"]);
     await page.visit("#/timeline");
     await page.see("20 → 5");
-    await page.choose("Kind", "Secrets");
+    await page.choose("Kind", "secret");
     await row(page, "20 → 5").waitFor({ state: "detached" });
-    await page.see("secret mail/smtp");
+    await page.see("Secret secret/mail/smtp was created");
     await close(page);
   },
 

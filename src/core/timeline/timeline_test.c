@@ -1,13 +1,18 @@
-/* Tests the order, filters and size limit of the timeline. */
+/* Tests the order, filters and index of the timeline. */
 #include "core/timeline/timeline.h"
+#include "base/format.h"
 #include "base/test.h"
+#include "core/keys/keys.h"
 #include "core/secret/secret.h"
+#include "core/txn/txn.h"
 
 struct line_bench {
     struct alloc heap;
     struct arena arena;
     struct kv *kv;
     struct journal *journal;
+    struct timeline_index *index;
+    size_t steps; /* of the last query */
 };
 
 static void bench_open(struct line_bench *b)
@@ -16,11 +21,13 @@ static void bench_open(struct line_bench *b)
     arena_open(&b->arena, &b->heap);
     b->kv = kv_open(&b->heap);
     b->journal = journal_open(&b->heap);
+    b->index = timeline_index_open(&b->heap);
     kv_enable_history_retention(b->kv);
 }
 
 static bool bench_close(struct line_bench *b)
 {
+    timeline_index_close(b->index);
     journal_close(b->journal);
     kv_close(b->kv);
     arena_close(&b->arena);
@@ -41,32 +48,46 @@ static void write(struct line_bench *b, int64_t at_ms, const char *key, struct s
                                         &b->arena, &gone);
     EXPECT(e == ERR_OK);
     kv_end(b->kv, &changes, &n);
+    timeline_index_note(b->index, changes, n);
 }
 
-static bool may(void *context, struct span key)
+static void settle(struct line_bench *b)
 {
+    while (kv_compact_step(b->kv, 100))
+        ;
+    timeline_index_tick(b->index);
+    while (timeline_index_step(b->index, b->kv))
+        ;
+}
+
+static bool may(const void *context, struct span key, struct span end)
+{
+    (void)end;
     const char *hidden = context;
     return !hidden || !span_starts(key, span_text(hidden));
 }
 
 /* Runs the query and formats the result as "config changed prod/a v2; ...". */
-static struct span run_query(struct line_bench *b, const struct timeline_query *ask,
-                             const char *hidden)
+static struct span run_query(struct line_bench *b, struct timeline_query *ask, const char *hidden)
 {
-    struct timeline *t = timeline_open(&b->heap, ask);
-    const struct timeline_callbacks sight = { .may = may, .context = (void *)(uintptr_t)hidden };
+    ask->limit = ask->limit ? ask->limit : 50;
+    struct timeline *t = timeline_open(&b->heap, ask, kv_revision(b->kv));
+    const struct event_reader reader = { .may_read = may, .context = hidden };
     struct buf out;
     size_t n;
-    bool cut;
+    bool more;
     buf_open(&out, &b->heap);
-    while (timeline_scan_step(t, b->kv, &sight, &b->arena))
-        ;
-    timeline_add_journal_entries(t, b->journal);
-    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
-    for (size_t i = 0; i < n; i++)
-        buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", timeline_kind_name(&c[i]),
-                   timeline_action_name(&c[i]), (int)c[i].scope.len, (const char *)c[i].scope.data,
-                   (int)c[i].name.len, (const char *)c[i].name.data, (long long)c[i].version);
+    settle(b);
+    for (b->steps = 1; timeline_step(t, b->index, b->kv, &reader, &b->arena);)
+        b->steps++;
+    timeline_add_journal_entries(t, b->journal, &b->arena);
+    struct timeline_item *const *items = timeline_page(t, &n, &more);
+    for (size_t i = 0; i < n; i++) {
+        const struct event *e = items[i]->events[0];
+        buf_format(&out, "%s%s %s %.*s/%.*s v%lld", i ? "; " : "", event_rows[e->kind].kind,
+                   event_rows[e->kind].action, SPAN_ARG(timeline_scope_of(e)), SPAN_ARG(e->object),
+                   (long long)e->number);
+    }
     struct span text = arena_copy(&b->arena, buf_all(&out));
     buf_close(&out);
     timeline_close(t);
@@ -135,27 +156,87 @@ TEST(timeline_tells_versions_of_secrets)
     EXPECT(bench_close(&b));
 }
 
-/* If more changes match than the limit allows, the newest are returned, in order. */
-TEST(timeline_keeps_the_newest)
+/* The clocks of members differ, so the times are not in the order of the revisions. */
+TEST(timeline_reads_a_page_in_one_step_at_any_place)
+{
+    enum { WRITES = 3001 };
+    struct line_bench b;
+    bench_open(&b);
+    settle(&b);
+    for (int i = 0; i < WRITES; i++) {
+        int at = i * 7919 % WRITES;
+        write(&b, 1000 + at,
+              arena_format(&b.arena, "confman/config/prod/%s/%d", at == 7 ? "rare" : "shop", at),
+              SPAN("1"));
+    }
+    for (int round = 0; round < 3; round++) {
+        for (int at = 2; at <= WRITES; at += 100) {
+            struct timeline_query ask = { .until_ms = 1000 + at, .limit = 2 };
+            EXPECT(span_is(run_query(&b, &ask, NULL),
+                           arena_format(&b.arena,
+                                        "config created prod/shop/%d v1; "
+                                        "config created prod/shop/%d v1",
+                                        at - 1, at - 2)));
+            EXPECT(b.steps == 1);
+        }
+        struct timeline_query ask = { .until_ms = INT64_MAX, .project = SPAN("rare") };
+        EXPECT(span_is(run_query(&b, &ask, NULL), "config created prod/rare/7 v1") && b.steps == 1);
+        if (round)
+            timeline_index_reset(b.index);
+        else
+            EXPECT(kv_compact(b.kv, kv_revision(b.kv)) == ERR_OK);
+    }
+    EXPECT(bench_close(&b));
+}
+
+TEST(timeline_index_survives_a_compaction_and_forgets_what_is_gone)
 {
     struct line_bench b;
     struct timeline_query ask = { .until_ms = INT64_MAX };
-    const struct timeline_callbacks sight = { .may = may };
-    char key[60];
-    size_t n;
-    bool cut;
     bench_open(&b);
-    for (int i = 0; i < TIMELINE_CHANGES_MAX + 500; i++) {
-        snprintf(key, sizeof(key), "confman/config/default/%d", (i * 7919) % 100003);
-        write(&b, 1000 + i, key, SPAN("1"));
-    }
-    struct timeline *t = timeline_open(&b.heap, &ask);
-    while (timeline_scan_step(t, b.kv, &sight, &b.arena))
-        ;
-    const struct timeline_change *c = timeline_get_sorted_changes(t, &n, &cut);
-    EXPECT(n == TIMELINE_CHANGES_MAX && cut);
-    for (size_t i = 0; i < n; i++)
-        EXPECT(c[i].place.at_ms == 1000 + TIMELINE_CHANGES_MAX + 500 - 1 - (int64_t)i);
-    timeline_close(t);
+    for (int i = 0; i < 1000; i++)
+        write(&b, 1000 + i, "confman/config/prod/a", SPAN("1"));
+    settle(&b);
+    EXPECT(timeline_index_count(b.index) == 1000);
+    write(&b, 2000, "confman/config/prod/b", SPAN("1")); /* The compaction overtakes the index. */
+    write(&b, 2001, "other", SPAN("1"));
+    EXPECT(kv_compact_with_retention(b.kv, kv_revision(b.kv), &(struct kv_keep){ 1, 0 }) == ERR_OK);
+    EXPECT(span_is(run_query(&b, &ask, NULL),
+                   "config created prod/b v1; config changed prod/a v1000"));
+    settle(&b);
+    EXPECT(timeline_index_count(b.index) == 2);
+    EXPECT(bench_close(&b));
+}
+
+/* Returns how many of the two records were new. */
+static int record_two(struct line_bench *b, int first)
+{
+    struct txn t = { .arena = &b->arena };
+    struct event e = { .kind = EVENT_PROBLEM_FOUND, .object = SPAN("m1") };
+    struct kv_txn_result result;
+    const struct kv_change *changes;
+    size_t n;
+    int added = 0;
+    for (int i = first; i < first + 2; i++)
+        added += event_record(&t, b->kv, &e, arena_format_span(&b->arena, "%d", i));
+    struct request r = txn_to_request(&t, true);
+    kv_begin(b->kv, 1000 + first, SPAN_NONE);
+    EXPECT(kv_txn(b->kv, &r.txn, NULL, NULL, &b->arena, &result) == ERR_OK && result.succeeded);
+    kv_end(b->kv, &changes, &n);
+    timeline_index_note(b->index, changes, n);
+    return added;
+}
+
+TEST(timeline_has_the_newest_records_once)
+{
+    struct line_bench b;
+    struct timeline_query ask = { .until_ms = INT64_MAX, .limit = 1 };
+    bench_open(&b);
+    for (int i = 0; i < EVENT_RECORDS_MAX + 10; i += 2)
+        EXPECT(record_two(&b, i) == 2 && record_two(&b, i) == 0);
+    EXPECT(kv_count(b.kv, keys_prefix(KEYS_TIMELINE), keys_prefix_end(KEYS_TIMELINE)) ==
+           EVENT_RECORDS_MAX);
+    EXPECT(span_is(run_query(&b, &ask, NULL), "problem found /m1 v0"));
+    EXPECT(run_query(&b, &ask, "confman/audit/").len == 0);
     EXPECT(bench_close(&b));
 }

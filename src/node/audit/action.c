@@ -449,7 +449,9 @@ void action_of_keys(struct action *a, const struct call *call, bool proposed)
         return;
     }
     if (!a->n && a->other.len) {
-        add_object(a, "key", a->other, SPAN_NONE, SPAN_NONE);
+        struct event e = { .object = a->other }; /* The table of events names what `kinds` lacks. */
+        bool is_named = event_subject_of_key(a->other, &e);
+        add_object(a, is_named ? event_rows[e.kind].kind : "key", e.object, e.environment, e.project);
         a->deletions = a->deletes;
     }
     if (a->n)

@@ -2,6 +2,7 @@
 #include "node/audit/action.h"
 #include "api/rest/access/access.h"
 #include "api/rest/access/summary.h"
+#include "api/rest/admin/region.h"
 #include "base/format.h"
 #include "base/text.h"
 #include "core/project/project.h"

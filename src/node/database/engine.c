@@ -4,8 +4,9 @@
  * change or an unanswered statement, the next password waits 30 seconds. The leader also logs in
  * with the published password every five minutes, and replaces it if it is refused. */
 #include "base/map.h"
-#include "core/event/event.h"
+#include "base/format.h"
 #include "base/vec.h"
+#include "core/event/event.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"
 #include "node/audit/audit.h"
@@ -32,6 +33,7 @@ struct task {
     int slot;
     int64_t written_revision, written_ms; /* the record that the last write was planned from */
     int64_t agreed_revision; /* at which the secret was last found to have the active login */
+    int64_t recorded_count;  /* of the last publication that was recorded as an event */
     uint64_t tenure;
 };
 
@@ -145,12 +147,6 @@ static enum err plan_publication(struct node *n, struct txn *txn, const struct d
             e = secrets_plan_login(n, txn, name_space, path, next->accounts[next->active], password,
                                    &next->version);
         wipe(password);
-        struct event done = { .kind = EVENT_ROTATION_DONE, .project = name_space, .object = path };
-        if (machine_supports(&n->machine, FEATURE_0_5))
-            (void)event_record(
-                txn, n->machine.kv, &done,
-                arena_format_span(&n->turn, "%lld-%.*s", (long long)kv_revision(n->machine.kv),
-                                  SPAN_ARG(next->name)));
     }
     rotation_txn_put(n, txn, next);
     return e;
@@ -231,6 +227,23 @@ static struct rotation_step choose_step(struct node *n, struct task *t,
     return s;
 }
 
+/* An event's record is local, so it cannot be a part of the publication, which regions share. */
+static void record_publication(struct node *n, struct task *t, const struct rotation *r)
+{
+    enum { NEWS_MS = 10 * 60 * 1000 }; /* An older one is from before an upgrade or a failover. */
+    struct event e = { .kind = EVENT_ROTATION_DONE };
+    struct txn txn = { .arena = &n->turn };
+    if (r->count == t->recorded_count || !rotation_get_secret(r, &e.project, &e.object) ||
+        r->published_ms < loop_wall_ms(n->loop) - NEWS_MS ||
+        !machine_supports(&n->machine, FEATURE_0_5))
+        return;
+    struct span name =
+        arena_format_span(&n->turn, "%lld-%lld", (long long)t->id, (long long)r->count);
+    e.details = arena_format_span(&n->turn, "version %lld", (long long)r->version);
+    if (!event_record(&txn, n->machine.kv, &e, name) || replica_propose_txn(n, &txn) == ERR_OK)
+        t->recorded_count = r->count;
+}
+
 static void run_task(struct node *n, struct task *t, const struct kv_version *v)
 {
     struct rotation r;
@@ -241,6 +254,7 @@ static void run_task(struct node *n, struct task *t, const struct kv_version *v)
         !rotation_read(kv_value(v), &r) || !database_load(n, r.database, &d) ||
         database_why_inactive(n, &d) || (rotation_is_for_admin(&r) && may_be_lost(n, v)))
         return;
+    record_publication(n, t, &r);
     struct rotation_step s = choose_step(n, t, &d, &r, v->mod_revision);
     enum err e = ERR_OK;
     if (s.action == ROTATION_SET || s.action == ROTATION_LOGIN ||

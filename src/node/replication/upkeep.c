@@ -354,8 +354,8 @@ static void record_events(struct replication *r)
         !regions_local_name(n->machine.regions).len)
         return;
     event_record_regions(&t, n->machine.kv, n->machine.regions, &r->moves, loop_wall_ms(n->loop));
-    if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
-        return;
+    if (t.n_ops)
+        (void)!replica_propose_txn(n, &t);
 }
 
 void region_run_periodic_maintenance(struct replication *r)

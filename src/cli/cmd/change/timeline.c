@@ -38,49 +38,33 @@ static void append_time(const char *utc, struct buf *out)
     buf_text(out, text);
 }
 
-/* Appends a rollout's event as a sentence: "rollout 3 of prod/limit advanced to wave 2 of 4". The
- * event's `about` field is "rollout 3, wave 2 of 4", or "rollout 3" before the first wave. */
-static void append_rollout_event(const json_t *c, struct buf *out)
+/* Scripts depend on this layout, which is the same for every kind of event. */
+static void append_fields(const json_t *c, struct buf *out)
 {
-    const char *about = jsonr_get_string(c, "about"), *action = jsonr_get_string(c, "action");
-    int id_length = (int)strcspn(about, ",");
-    buf_format(out, "%.*s of %s/%s %s", id_length, about, cli_environment_of(c),
-               jsonr_get_string(c, "name"), strcmp(action, "undone") == 0 ? "rolled back" : action);
-    if (about[id_length])
-        buf_format(out, " %s%s", strcmp(action, "advanced") == 0 ? "to" : "in",
-                   about + id_length + 1);
-}
-
-static void append_change(const json_t *c, struct buf *out)
-{
-    /* Use the sentence form for a rollout event only on a terminal. Output to a pipe has the same
-     * layout for every kind of event, because scripts depend on it. */
-    if (strcmp(jsonr_get_string(c, "kind"), "rollout") == 0 && terminal_stdout_is_tty()) {
-        append_rollout_event(c, out);
-        return;
-    }
     const char *scope = cli_environment_of(c), *about = jsonr_get_string(c, "about");
-    json_t *version = json_object_get(c, "version");
     scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
     buf_format(out, "%s ", jsonr_get_string(c, "kind"));
     if (scope[0])
         buf_format(out, "%s/", scope);
     if (jsonr_get_string(c, "name")[0])
         buf_format(out, "%s ", jsonr_get_string(c, "name"));
-    bool is_version =
-        span_is(jsonr_get_text(c, "action"), "level raised") && terminal_stdout_is_tty();
-    if (json_object_get(c, "switched") && terminal_stdout_is_tty())
-        buf_format(out, "switched %s", jsonr_get_string(c, "switched"));
-    else
-        buf_text(out, is_version ? "version raised" : jsonr_get_string(c, "action"));
+    buf_text(out, jsonr_get_string(c, "action"));
     if (about[0])
         buf_format(out, ": %s", about);
-    if (json_object_get(c, "switched") && !terminal_stdout_is_tty())
+    if (json_object_get(c, "switched"))
         buf_format(out, ", switched %s", jsonr_get_string(c, "switched"));
-    if (version)
-        buf_format(out, ", %sversion %lld",
-                   about[0] && strcmp(jsonr_get_string(c, "kind"), "secret") == 0 ? "newest " : "",
-                   (long long)json_integer_value(version));
+}
+
+static void append_change(const json_t *c, struct buf *out)
+{
+    if (terminal_stdout_is_tty() && json_object_get(c, "sentence"))
+        buf_text(out, jsonr_get_string(c, "sentence"));
+    else
+        append_fields(c, out);
+    /* A change that says more than its version, as of a secret's settings, has added none. */
+    if (json_object_get(c, "version"))
+        buf_format(out, ", %sversion %lld", json_object_get(c, "about") ? "newest " : "",
+                   jsonr_get_integer(c, "version"));
 }
 
 /* Appends a shell argument, in single quotes if a shell would otherwise interpret it. */
@@ -149,11 +133,11 @@ static void add_undo(struct table *t, const json_t *undo)
     end_detail(t);
 }
 
-/* Appends "500 changes, such as flag prod/a created, version 1". */
+/* Appends "500 changes, such as: Flag a was created in prod, version 1". */
 static void append_summary(const json_t *e, struct buf *out)
 {
     const json_t *changes = json_object_get(e, "changes");
-    buf_format(out, "%lld changes, such as ",
+    buf_format(out, "%lld changes, such as: ",
                (long long)json_array_size(changes) + jsonr_get_integer(e, "more"));
     append_change(json_array_get(changes, 0), out);
 }
@@ -300,7 +284,7 @@ static const struct cli_option opt_timeline_environment = {
 };
 static const struct cli_option opt_timeline_kind = {
     "kind", OPTION_TEXT, "KIND,...",
-    .text = "only these kinds of change, such as config, flag, secret, role or member"
+    .text = "only these kinds of change, such as config, flag, draft, secret, role or region"
 };
 
 static const struct cli_verb timeline_verbs[] = {
@@ -315,9 +299,9 @@ const struct cli_command timeline_command = {
     .group = GROUP_OPERATIONS,
     .summary = "show the changes around a point in time, and undo them",
     .text = "list all changes, newest first, with the author, the reason, and the command that "
-            "undoes each change. The list includes configs, flags, versions of secrets, schemas "
-            "and guards. Without PREFIX, the list also includes users, roles, members, alarms and "
-            "quotas. For retention, see docs/configs/history.md",
+            "undoes each change. The list includes configs, flags, secrets, drafts, "
+            "rollouts and, without PREFIX, what happened to users and to the cluster. "
+            "For retention, see docs/configs/history.md",
     .example = "confman timeline --around 03:12 --prefix payments/",
     .verbs = timeline_verbs,
 };
