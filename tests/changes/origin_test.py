@@ -71,6 +71,6 @@ class OriginTest(ProjectTest):
         part, = self.timeline("prefix=big/k5999")
         self.assertEqual((len(part["changes"]), part.get("more")), (1, None))
         screen = self.node.cli.on_terminal("timeline", "big/k", user="root:pw").splitlines()
-        self.assertRegex(screen[1], "6000 changes, such as config default/big/k0000")
+        self.assertRegex(screen[1], "6000 changes, such as: Config big/k0000 was")
         self.assertEqual([x.strip() for x in screen[2:]], [f"undo: confman undo {revision} big/k"])
         self.assertEqual(self.root.post("rollback", event["undo"])["changed"], 6000)

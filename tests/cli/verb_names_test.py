@@ -86,7 +86,7 @@ def test_get_and_history_of_members_and_batches(cli):
 def test_the_timeline_names_a_switch(cli):
     for line in "set lit --percentage 5", "disable lit", "enable lit", "set lit --percentage 6":
         cli.output("flag " + line)
-    assert re.findall(r"lit (.*), version", cli.node.cli.on_terminal("timeline", "lit")) == [
+    assert re.findall(r"lit was (.*) in default", cli.node.cli.on_terminal("timeline", "lit")) == [
         "changed", "switched on", "switched off", "created"]
     assert re.findall(r"switched \w+", cli.output("timeline lit")) == [
         "switched on", "switched off"]

@@ -78,12 +78,12 @@ class EventsTest(ProjectTest):
             path = drafts[-1][0]
             if rest.ask("POST", path + ":schedule", dict(at=at_ms)).status == 200:
                 rest.put("config/shop/late?environment=dev", dict(value=-len(drafts)))
-                wait_until(lambda: rest.get(path)["state"] != "scheduled")
+                wait_until(lambda: rest.get(path)["state"] != "scheduled", 60, "it is due")
             if rest.get(path)["state"] == "failed":
                 return True
             drafts.append(self.propose(rest, "Later", config("shop/late", "dev")))
             return False
-        wait_until(schedule)
+        wait_until(schedule, 60, "a draft has failed")
         draft, query = drafts[-1]
         self.assertEqual(told(self.shop.rest["viewer"], query)[-1], (
             draft.replace("drafts/", "Scheduled draft ") +
@@ -124,7 +124,7 @@ class EventsTest(ProjectTest):
             "shop/workers", "shop-approver", "down"))
 
     def test_settings_are_not_for_members(self) -> None:
-        self.node.cli.must("settings", "set", "drafts-keep", "77", "--reason", "Room",
+        self.node.cli.must("settings", "set", "drafts-keep=77", "--reason", "Room",
                            user="root:pw")
         self.node.cli.must("settings", "unset", "drafts-keep", user="root:pw")
         self.assertEqual(told(self.root, "kind=setting"), [

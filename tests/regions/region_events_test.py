@@ -21,6 +21,7 @@ def test_moves_a_removal_and_a_return(tmp_path: pathlib.Path) -> None:
         us.door.stop()
         us.door.args += ["--audit-log", str(log)]
         us.door.start()
+        us.door.wait_ready()
         federation.join()
         eventually(lambda: all(r.get("regions")["upgraded"] for r in (eu, us)))
         moved = "The home was moved to {}: confman/ from {}".format
@@ -35,6 +36,7 @@ def test_moves_a_removal_and_a_return(tmp_path: pathlib.Path) -> None:
         eu.cli("region", "remove", "us", "--force")
         eventually(lambda: told(eu)[2:] == ["Region us was removed: by force"])
         us.door.start()
+        us.door.wait_ready()
         eventually(lambda: told(us)[2:] == ["Region us was removed: by force"])
         us.cli("region", "rejoin")
         for region in eu, us:

@@ -13,6 +13,7 @@ from lib.cluster import TOKEN, Cluster
 from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
 from lib.events import Events
 from lib.node import confman_only, free_port, wait_until
+from lib.projects import Team, enable_auth
 from lib.regions import Federation, eventually
 from lib.seal import make_key, sealed_node
 
@@ -108,6 +109,22 @@ class RotationTest(RotationCase):
             self.node.rest.expect(409, "POST", "txn",
                                   [dict(change, kind="secret", namespace="shop", path="dev/db")])
         self.assertEqual(cli.must("secret", "get", *where), rotated)
+
+    def test_the_timeline_shows_it_to_those_who_may_read_the_secret(self) -> None:
+        root = enable_auth(self.node)
+        shop, bank = Team(root, "shop"), Team(root, "bank")
+        where = ("prod/db", "--namespace", "shop")
+        self.node.cli.must("secret", "put", *where, "username=" + self.a, "password=first",
+                           user="root:pw")
+        self.node.cli.must("rotation", "set", *where, "--database", "main",
+                           "--accounts", f"{self.a},{self.b}", user="root:pw")
+
+        def told(team: Team, who: str) -> list[str]:
+            page = team.rest[who].get("timeline?kind=rotation&project=shop")
+            return [item["changes"][0]["sentence"] for item in page["items"]]
+        wait_until(lambda: told(shop, "owner"), 60, "the rotation is recorded")
+        self.assertEqual(told(shop, "approver"), ["Secret shop/prod/db was rotated: version 2"])
+        self.assertEqual(told(shop, "viewer") + told(shop, "developer") + told(bank, "owner"), [])
 
     def test_the_old_password_is_retired_after_every_instance_runs_the_new_one(self):
         self.node.rest.set_config("app/url", "${secret:secret/db#password}")
@@ -506,6 +523,7 @@ class RegionsTest(RotationCase):
         self.await_status(state="idle")
         self.assertFalse(self.works((self.a, "first")))
         self.assertEqual(self.us.door.metrics()["confman_database_jobs_total"], 0)
+        self.assertEqual(len(self.eu.get("timeline?kind=rotation")["items"]), 1)
 
     def test_the_secret_and_the_record_come_from_different_homes(self):
         self.begin().check_returncode()

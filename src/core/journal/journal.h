@@ -27,8 +27,8 @@ enum journal_what {
 };
 
 struct journal_entry {
-    uint8_t what;     /* the kind of change (enum journal_what) */
-    int64_t at_ms;    /* Unix time, by the clock of the member that received the request */
+    uint8_t what;  /* the kind of change (enum journal_what) */
+    int64_t at_ms; /* Unix time, by the clock of the member that received the request */
     /* The store's revision at the time of the change. It orders the entry among the changes to
      * keys. */
     int64_t revision;

@@ -126,8 +126,8 @@ static bool insert(struct timeline_index *x, struct index_entry e)
     if (b->n == BLOCK_ENTRIES) {
         /* Most entries come at the end, or directly before the previous one of their revision. A
          * block is split there, so that both cases leave full blocks behind. */
-        bool is_run = at == b->n ? i + 1 == x->blocks.n
-                                 : e.revision && b->items[at].revision == e.revision;
+        bool is_run =
+            at == b->n ? i + 1 == x->blocks.n : e.revision && b->items[at].revision == e.revision;
         size_t stay = is_run ? at : b->n / 2;
         struct block *next = add_block(x, i + 1);
         next->n = b->n - stay;
@@ -180,8 +180,8 @@ static void merge_tags(struct index_entry *all, const struct event *e, const str
     char number[NUMBER_TEXT_MAX];
     struct span name =
         e->is_of_set ? span_of(number, number_text((double)e->number, number)) : e->object;
-    struct index_entry one = tags_of_names(object->project, timeline_scope_of(e),
-                                           project_name_of(object->object), name);
+    struct index_entry one =
+        tags_of_names(object->project, timeline_scope_of(e), project_name_of(object->object), name);
     one.kind = (event_first_of_kind(e->kind) + 1) & 255;
     *all = all->kind ? *all : one;
     all->project = all->project == one.project ? all->project : 0;
@@ -241,8 +241,8 @@ static size_t add_write(struct timeline_index *x, const struct kv *kv, const str
     e.at_ms = arrival_ms(kv, v->mod_revision, kv_updated_ms(v));
     e.revision = v->mod_revision;
     e.key = kv_key_id(kv, key);
-    e.sub = (kv_sub_revision(v) < INDEX_SUB_MAX ? kv_sub_revision(v) : INDEX_SUB_MAX) &
-            INDEX_SUB_MAX;
+    e.sub =
+        (kv_sub_revision(v) < INDEX_SUB_MAX ? kv_sub_revision(v) : INDEX_SUB_MAX) & INDEX_SUB_MAX;
     if (is_entry)
         insert(x, e);
     add_log(x, e.key, log);
@@ -263,7 +263,8 @@ static void scan(struct timeline_index *x, const struct kv *kv)
     kv_written(kv, x->scanned.len ? buf_all(&x->scanned) : keys_rows[x->row].prefix,
                keys_prefix_end((enum keys_prefix_id)x->row), INT64_MIN, INT64_MAX, &arena, &page);
     for (size_t cost = 0, n; i < page.n && cost < STEP_COST; i += n) {
-        for (n = 1; i + n < page.n && kv_same_key(page.items[i + n].version, page.items[i].version);)
+        for (n = 1;
+             i + n < page.n && kv_same_key(page.items[i + n].version, page.items[i].version);)
             n++;
         for (size_t k = i + n; k-- > i;) /* oldest first */
             cost += add_write(x, kv, page.items[k].version);

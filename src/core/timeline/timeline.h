@@ -21,8 +21,8 @@ struct timeline_item {
     struct timeline_position place;
     int64_t written_ms; /* earlier than the place's time if it arrived late from another region */
     struct span by, why;
-    int64_t draft; /* the draft that wrote it; 0 if there is none */
-    bool has_undoable;    /* An undo restores one of the keys, and that has not changed again. */
+    int64_t draft;     /* the draft that wrote it; 0 if there is none */
+    bool has_undoable; /* An undo restores one of the keys, and that has not changed again. */
     /* It creates or deletes a project, or has several writes of another region. */
     bool excludes_undo;
     size_t total, n;

@@ -172,11 +172,11 @@ TEST(timeline_reads_a_page_in_one_step_at_any_place)
     for (int round = 0; round < 3; round++) {
         for (int at = 2; at <= WRITES; at += 100) {
             struct timeline_query ask = { .until_ms = 1000 + at, .limit = 2 };
-            EXPECT(span_is(run_query(&b, &ask, NULL),
-                           arena_format(&b.arena,
-                                        "config created prod/shop/%d v1; "
-                                        "config created prod/shop/%d v1",
-                                        at - 1, at - 2)));
+            EXPECT(
+                span_is(run_query(&b, &ask, NULL), arena_format(&b.arena,
+                                                                "config created prod/shop/%d v1; "
+                                                                "config created prod/shop/%d v1",
+                                                                at - 1, at - 2)));
             EXPECT(b.steps == 1);
         }
         struct timeline_query ask = { .until_ms = INT64_MAX, .project = SPAN("rare") };

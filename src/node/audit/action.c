@@ -451,7 +451,8 @@ void action_of_keys(struct action *a, const struct call *call, bool proposed)
     if (!a->n && a->other.len) {
         struct event e = { .object = a->other }; /* The table of events names what `kinds` lacks. */
         bool is_named = event_subject_of_key(a->other, &e);
-        add_object(a, is_named ? event_rows[e.kind].kind : "key", e.object, e.environment, e.project);
+        add_object(a, is_named ? event_rows[e.kind].kind : "key", e.object, e.environment,
+                   e.project);
         a->deletions = a->deletes;
     }
     if (a->n)

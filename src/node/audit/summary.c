@@ -88,8 +88,8 @@ static void describe_region(struct action *a, const struct region_rest_request *
     a->id = q->verb == REGIONS_HOME ? "home.move" : "region.remove";
     a->object = q->verb == REGIONS_HOME ? q->prefix : q->name;
     if (q->verb == REGIONS_HOME)
-        a->tail =
-            ARENA_JOIN(a->arena, span_text(q->from.len ? " from " : ""), q->from, SPAN(" to "), q->name);
+        a->tail = ARENA_JOIN(a->arena, span_text(q->from.len ? " from " : ""), q->from,
+                             SPAN(" to "), q->name);
     if (q->force)
         a->tail = ARENA_JOIN(a->arena, a->tail, SPAN(", by force"));
 }
@@ -175,8 +175,9 @@ static void put_list(struct buf *b, const char *start, const struct span *items,
 /* Appends "config shop/a", "3 configs below shop/", or "shop/a and 2 more objects". */
 static void put_objects(struct buf *b, const struct action *a, struct span noun, struct span object)
 {
-    struct span words = look_up(
-        "permission=permissions_of_role password=password_of home=the_home_of account_key=a_key_of_account", noun);
+    struct span words = look_up("permission=permissions_of_role password=password_of "
+                                "home=the_home_of account_key=a_key_of_account",
+                                noun);
     object = a->n > 1 && span_is(noun, "object") ? SPAN_NONE : object;
     bool names_first = a->n > 1 && !object.len;
     put_after(b, " ", names_first ? a->names[0] : SPAN_NONE);

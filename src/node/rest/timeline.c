@@ -111,7 +111,8 @@ static void run(struct call_request *request)
     } else if (n->state.looks->items.n >= SCANS_MAX) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else {
-        x->timeline = timeline_open(&n->alloc, request->call->rest->timeline, kv_revision(n->machine.kv));
+        x->timeline =
+            timeline_open(&n->alloc, request->call->rest->timeline, kv_revision(n->machine.kv));
         VEC_PUSH(&n->state.looks->items, &n->alloc, x);
         node_schedule_immediate_loop_iteration(n);
     }
@@ -187,5 +188,13 @@ static void close(struct node *n)
 }
 
 const struct subsystem timeline_subsystem = {
-    .name = "timeline", .open = open, .close = close, .changed = changed, .ours_alone = true, .dropped = reset, .installed = reset, .step = step, .tick = tick,
+    .name = "timeline",
+    .open = open,
+    .close = close,
+    .changed = changed,
+    .ours_alone = true,
+    .dropped = reset,
+    .installed = reset,
+    .step = step,
+    .tick = tick,
 };

@@ -116,7 +116,9 @@ enum err rest_parse_timeline_request(const struct http_request *http, struct are
                                      struct rest_call *c, const char **detail)
 {
     struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
-    struct query_parser a = { .query = q, .arena = arena, .detail = detail, .minutes = AROUND_MINUTES };
+    struct query_parser a = {
+        .query = q, .arena = arena, .detail = detail, .minutes = AROUND_MINUTES
+    };
     q->until_ms = INT64_MAX;
     q->limit = EVENTS_DEFAULT;
     *detail = "a percent escape in the query is not valid";
@@ -231,7 +233,8 @@ static void write_item(struct jsonw *w, const struct timeline_query *query,
     jsonw_put_number_if_set(w, "revision", item->place.revision);
     jsonw_put_text_if_set(w, "by", item->by);
     jsonw_put_text_if_set(w, "change_log", item->why);
-    origin_write_json(w, item->draft ? &(struct origin){ item->draft, item->written_ms } : NULL, kv, arena);
+    origin_write_json(w, item->draft ? &(struct origin){ item->draft, item->written_ms } : NULL, kv,
+                      arena);
     jsonw_put_array(w, "changes");
     for (size_t i = 0; i < item->n; i++)
         write_change(w, item->events[i], arena);
