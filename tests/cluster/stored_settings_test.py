@@ -2,6 +2,7 @@
 import json
 import os
 import pathlib
+import re
 import socket
 from typing import Any, Iterator
 from unittest import mock
@@ -181,6 +182,22 @@ def test_a_wrong_change_is_refused_whole(node: Node) -> None:
     for body in bodies:
         node.rest.expect(400, "POST", "settings", body)
     assert node.rest.get("settings/history")["changes"] == []
+
+
+def test_the_lists_name_real_settings_and_store_no_path(node: Node) -> None:
+    source = pathlib.Path(__file__).parents[2] / "src/node/params/param_scope.c"
+    lists = re.findall(r"^static const char \w+\[\] =(.*?);", source.read_text(), re.M | re.S)
+    named = set(re.findall(r"[\w-]+", "".join(lists)))
+    every = node.rest.get("settings?all=true")["settings"]
+    assert "history-keep" in named and named <= {s["name"] for s in every}
+    assert not [s for s in every if s["storable"] and re.search("file|directory", s["unit"], re.I)
+                and s["unit"] != "files"]
+
+
+def test_nothing_is_stored_during_an_upgrade() -> None:
+    with Node(args=["--hold-level", "32"]) as node:
+        assert "cluster version" in node.cli.run("settings", "set", "history-keep=5").stderr
+        assert own(node, "history-keep") == ("100", "default")
 
 
 def test_credentials_stay_where_they_are(tmp_path: pathlib.Path, hosts: list[str]) -> None:

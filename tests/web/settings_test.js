@@ -2,7 +2,7 @@
 const { close, openShop } = require("./browser.js");
 
 module.exports = {
-  async settings_are_stored_and_unset() {
+  async views_store_and_unset_a_setting() {
     const root = await openShop("root", "#/settings");
     await root.see("data-dir");
     await root.hit("Store a setting");

@@ -5,6 +5,7 @@
 
 enum {
     SETTINGS_WAIT_MS = 5000, /* for the members' reports */
+    SETTINGS_PAUSE_MS = 100, /* A pause doubles until it exceeds this. */
     SETTINGS_HISTORY_MAX = 1000,
 };
 

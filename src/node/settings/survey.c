@@ -37,8 +37,6 @@ static void ask(struct settings_survey *s, struct surveyed_member *m)
     if (!m->awaited)
         m->error =
             peers_connected(n, m->id) ? "it runs an earlier release" : "it cannot be reached";
-    else if (!m->error)
-        m->error = "it did not answer in time";
 }
 
 /* Asks the members that are behind again, and ends the survey if there is nobody to wait for. */
@@ -48,7 +46,7 @@ static void go_on(void *context)
     struct loop *loop = s->node->loop;
     bool waits = false, in_time = loop_now_ms(loop) < s->until_ms;
     loop_timer_set(loop, &s->timer, s->until_ms);
-    s->pause_ms *= 2;
+    s->pause_ms *= s->pause_ms < SETTINGS_PAUSE_MS ? 2 : 1;
     for (struct surveyed_member *m = s->members; in_time && m < s->members + s->n_members; m++) {
         if (m->behind)
             ask(s, m);
@@ -74,6 +72,7 @@ void settings_survey_start(struct settings_survey *s)
                                                         : m->info.peer_url;
         s->members[i] = (struct surveyed_member){ .id = m->id,
                                                   .name = arena_text(s->arena, name),
+                                                  .error = "it did not answer in time",
                                                   .behind = true };
     }
     s->until_ms = loop_now_ms(n->loop) + SETTINGS_WAIT_MS;
