@@ -37,11 +37,13 @@ const shown = (text) => (text === "" ? hint("not set") : h("span", { class: "mon
  */
 async function store(name, value, reason) {
   const done = await call("POST", "/v1/settings", { settings: { [name]: value }, reason });
-  const late = done.members.filter((/** @type {Member} */ m) => m.error);
+  /** @type {Member[]} */
+  const members = done.members;
+  const late = members.filter((m) => m.error).map((m) => m.name);
   note(
     done.applied
       ? `Every member uses ${value === null ? "its own" : "the new"} ${name}.`
-      : `The change is stored, but not confirmed by ${late.map((/** @type {Member} */ m) => m.name).join(", ")}.`,
+      : `The change is stored, but not confirmed by ${late.join(", ")}.`,
   );
 }
 
@@ -59,7 +61,7 @@ function edit(storable, chosen) {
     setting = storable.find((s) => s.name === name) ?? setting;
     value.value = setting.stored?.value ?? setting.values[0]?.value ?? "";
     const unit = setting.unit && ` (${setting.unit})`;
-    about.textContent = sentence(setting.description.replaceAll("`", "") + unit);
+    about.textContent = sentence(setting.description.replace(/`/g, "") + unit);
   };
   turn(setting.name);
   const names = storable.map((s) => s.name).sort();

@@ -1,6 +1,6 @@
 /* Runs the server's startup validation for `confman init`, `join` and `settings check`, without
- * data or sockets. If standard input describes the cluster's seal, also checks that the settings can unseal
- * it. Problems are logged to standard output as JSON. */
+ * data or sockets. If standard input describes the cluster's seal, also checks that the settings
+ * can unseal it. Problems are logged to standard output as JSON. */
 #include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
