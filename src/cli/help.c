@@ -255,7 +255,8 @@ static void print_verbs(const struct cli_command *c, const struct selection *s)
     }
     for (int i = 0; i < s->n; i++)
         if (!shown[i])
-            print_row(s->verbs[i]->usage, s->verbs[i]->text, COLUMN);
+            print_row(s->verbs[i]->usage[0] ? s->verbs[i]->usage : "(no verb)", s->verbs[i]->text,
+                      COLUMN);
     putchar('\n');
 }
 

@@ -67,6 +67,7 @@ project key add team --environment child --public --name web --origin https://a.
 # order, the writes succeed, except those that need a cluster, regions or a KMS.
 SAMPLES = """
 settings
+settings list
 settings get history-keep
 settings set history-keep=50
 settings history

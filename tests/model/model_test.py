@@ -61,7 +61,7 @@ def test_every_operation_is_drawn_and_its_script_can_be_read():
     """It plays the model alone, as if the server accepted every step that it may."""
     first, missing = first_state(), {(name, api) for name, op in OPERATIONS.items()
                                      for api in op.apis()}
-    for seed in range(40):
+    for seed in range(200):
         draw, m = Draw(seed), first
         for _ in range(run.STEPS if missing else 0):
             step = draw.next_step(m)

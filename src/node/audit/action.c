@@ -46,6 +46,7 @@ static const struct kind {
     { "directory", KEYS_DIRECTORY, PLAIN },
     { "user", KEYS_DISABLED, PLAIN },
     { "issuer", KEYS_ISSUER, PLAIN },
+    { "setting", KEYS_SETTING, PLAIN },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
