@@ -88,7 +88,7 @@ class PreviewKey(OnPreview):
 
 
 class PreviewRemove(OnPreview):
-    weight = 0.5
+    weight = 1
 
     @staticmethod
     def pick(d, api):
