@@ -100,10 +100,14 @@ struct audit_found;
 typedef void audit_done(void *context, const struct audit_found *f);
 struct audit_query;
 /* audit_start_search searches the audit logs of all members, each on a worker thread. The query
- * must stay valid until the done callback is called. Fails with ERR_AUDIT_OFF, ERR_AUDIT_STREAM or
- * ERR_OVERLOADED. */
+ * must stay valid until the done callback is called. Fails with ERR_OVERLOADED. */
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context) MUST_CHECK;
+/* Merges results by time, into one page. It consumes their lines, and refers to their other texts.
+ * If none of them has searched a log, the result has the refusal of the first. */
+struct audit_found audit_merge(struct audit_found *results, size_t n, int64_t limit,
+                               struct arena *arena);
+void audit_answer_search(struct call *call, const struct audit_found *found);
 /* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
 struct call_resource;

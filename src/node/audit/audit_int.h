@@ -9,14 +9,12 @@
 #include "node/params/slog.h"
 
 enum {
-    AUDIT_LOOK_BYTES_MAX = 64 << 20, /* bytes scanned by one search */
     AUDIT_WAIT_MS = 250,             /* limit of `waited_ms` */
     AUDIT_SEARCHES_MAX = 8,          /* concurrent searches */
     AUDIT_FOUND_BYTES_MAX = 2 << 20, /* A member's search ends early with so many matches. */
     AUDIT_MEMBER_WAIT_MS = 8000,     /* for the result of another member */
 };
 
-struct audit_gathering;
 struct audit_search;
 struct peer_frame;
 
@@ -51,10 +49,9 @@ struct audit {
     bool is_searched; /* A search may run during the pending job. */
     /* True if the log file should be reopened. Only the event loop accesses this field. */
     bool reopen_wanted;
-    bool reopening;                     /* the pending job reopens the file instead of writing */
-    struct audit_search *asked;         /* searches not yet submitted to the worker */
-    size_t searches;                    /* queued and running searches */
-    struct audit_gathering *gatherings; /* searches that wait for the results of members */
+    bool reopening;             /* the pending job reopens the file instead of writing */
+    struct audit_search *asked; /* searches not yet submitted to the worker */
+    size_t searches;            /* queued and running searches */
     bool closing;
     char why[256];
     char path[PARAM_TEXT_MAX];
@@ -64,11 +61,12 @@ struct audit {
  * have been handed over, so that the searches see them. */
 void audit_submit_searches(struct audit *a);
 void audit_log_slow_writes(void *audit);
-/* Like audit_start_search, for this member's log alone. */
+/* Like audit_start_search, for this member's log alone. The result has at most one entry in
+ * `missing`, which names no member. Also fails with ERR_AUDIT_OFF or ERR_AUDIT_STREAM. */
 enum err audit_search_own_log(struct node *n, const struct audit_query *query, audit_done *done,
                               void *context) MUST_CHECK;
 
 /* ---- members.c ---- */
 
 bool audit_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void audit_stop_waiting_for_members(struct audit *a);
+void audit_stop_waiting_for_members(struct node *n);

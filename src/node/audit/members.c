@@ -5,16 +5,14 @@
 #include "api/rest/access/audit.h"
 #include "base/format.h"
 #include "node/audit/audit_int.h"
+#include "node/call/call.h"
 #include "node/replica/replica.h"
 #include "wire/jdoc/jdoc.h"
 
-struct member_result {
+struct asked_member {
     uint64_t id;
-    const char *name;
     bool awaited;
-    const char *error;       /* why there is no result, or NULL */
-    struct span lines, last; /* as in struct audit_found */
-    struct span time;        /* of the first line; empty if none is left */
+    struct audit_missing missing;
 };
 
 struct audit_gathering {
@@ -27,8 +25,14 @@ struct audit_gathering {
     struct loop_timer timer;
     struct arena arena;
     size_t n;
-    struct member_result members[RAFT_MEMBERS_MAX + 1]; /* This member is the first. */
+    struct asked_member members[RAFT_MEMBERS_MAX + 1]; /* This member is the first. */
+    struct audit_found results[RAFT_MEMBERS_MAX + 1];
 };
+
+static struct span gap_of(const struct audit_found *own)
+{
+    return own->n_missing ? own->missing->error : SPAN_NONE;
+}
 
 /* ---- answering another member ---- */
 
@@ -48,6 +52,7 @@ static void answer_peer(struct peer_search *p, enum err e, const struct audit_fo
     } else if (found) {
         f.audit.lines = found->lines;
         f.audit.last = found->last;
+        f.audit.gap = gap_of(found);
     }
     if (!(n->state.audit && n->state.audit->closing))
         peers_send(n, p->from, &f);
@@ -76,64 +81,93 @@ static void search_for_peer(struct node *n, uint64_t from, const struct peer_aud
 
 /* ---- merging ---- */
 
-static void read_first_time(struct member_result *m, struct arena *arena)
+static struct span read_first_time(struct span lines, struct arena *scratch)
 {
-    struct span rest = m->lines;
     struct jdoc *line;
     struct jdoc_fault fault;
-    bool valid = rest.len && jdoc_read(span_cut(&rest, '\n'), arena, &line, &fault) == ERR_OK;
-    m->time = valid ? jdoc_get_text(line, "time") : SPAN_NONE;
+    arena_reset(scratch);
+    bool valid = lines.len && jdoc_read(span_cut(&lines, '\n'), scratch, &line, &fault) == ERR_OK;
+    return valid ? jdoc_get_text(line, "time") : SPAN_NONE;
 }
 
-static struct member_result *find_newest(struct audit_gathering *g)
-{
-    struct member_result *newest = g->members;
-    for (struct member_result *m = g->members; m < g->members + g->n; m++)
-        if (span_compare(m->time, newest->time) > 0)
-            newest = m;
-    return newest->time.len ? newest : NULL;
-}
-
-/* The result ends where the first member's does, because that member may have older matches. Like a
+/* The page ends where the first result does, because that one may have older matches. Like a
  * member's own search, it ends only between two different times. */
-static void merge(struct audit_gathering *g, struct audit_found *out)
+static void merge_lines(struct audit_found *results, size_t n, int64_t limit, struct arena *arena,
+                        struct audit_found *out)
 {
-    struct span previous = SPAN_NONE;
-    struct member_result *m;
+    struct span *times = ARENA_ARRAY(arena, struct span, n), previous = SPAN_NONE;
+    struct arena scratch;
     struct buf b;
-    for (m = g->members; m < g->members + g->n; m++) {
-        read_first_time(m, &g->arena);
-        if (span_compare(m->last, out->last) > 0)
-            out->last = m->last;
-    }
-    buf_open(&b, g->arena.alloc);
-    for (int64_t n = 0; (m = find_newest(g)) && span_compare(m->time, out->last) >= 0; n++) {
-        if (n >= g->query->limit && !span_equal(m->time, previous)) {
+    arena_open(&scratch, arena->alloc);
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < n; i++)
+        times[i] = arena_copy(arena, read_first_time(results[i].lines, &scratch));
+    for (int64_t count = 0;; count++) {
+        size_t newest = 0;
+        for (size_t i = 1; i < n; i++)
+            newest = span_compare(times[i], times[newest]) > 0 ? i : newest;
+        if (!times[newest].len || span_compare(times[newest], out->last) < 0)
+            break;
+        if ((count >= limit || b.len > AUDIT_FOUND_BYTES_MAX) &&
+            !span_equal(times[newest], previous)) {
             out->last = previous;
             break;
         }
-        previous = m->time;
-        buf_span(&b, span_cut(&m->lines, '\n'));
+        previous = times[newest];
+        buf_span(&b, span_cut(&results[newest].lines, '\n'));
         buf_u8(&b, '\n');
-        read_first_time(m, &g->arena);
+        times[newest] = arena_copy(arena, read_first_time(results[newest].lines, &scratch));
     }
-    out->lines = arena_take(&g->arena, &b);
+    arena_close(&scratch);
+    out->lines = arena_take(arena, &b);
 }
+
+struct audit_found audit_merge(struct audit_found *results, size_t n, int64_t limit,
+                               struct arena *arena)
+{
+    struct audit_found out = { .refusal = results->refusal };
+    size_t room = 0;
+    for (size_t i = 0; i < n; i++)
+        room += results[i].n_missing;
+    struct audit_missing *missing = ARENA_ARRAY(arena, struct audit_missing, room);
+    for (const struct audit_found *r = results; r < results + n; r++) {
+        for (size_t i = 0; i < r->n_missing; i++)
+            missing[out.n_missing++] = r->missing[i];
+        if (span_compare(r->last, out.last) > 0)
+            out.last = r->last;
+        if (r->refusal == ERR_OK)
+            out.refusal = ERR_OK;
+    }
+    out.missing = missing;
+    merge_lines(results, n, limit, arena, &out);
+    return out;
+}
+
+void audit_answer_search(struct call *call, const struct audit_found *found)
+{
+    struct node *n = call->node;
+    struct http_answer a;
+    if (found->refusal == ERR_AUDIT_OFF || found->refusal == ERR_AUDIT_STREAM) {
+        call_end(call, found->refusal);
+        return;
+    }
+    rest_respond_audit(
+        call->rest->audit, found,
+        arena_format_span(&n->turn, "%016llx", (unsigned long long)n->header.member_id),
+        replica_members(n)->n, &n->turn, &a);
+    call_answer_http(call, &a);
+}
+
+/* ---- asking the members ---- */
 
 static void finish_if_complete(struct audit_gathering *g)
 {
     struct node *n = g->node;
-    struct audit_missing *missing = NULL;
-    struct audit_found found = { .lines = SPAN_NONE };
     for (size_t i = 0; i < g->n; i++)
         if (g->members[i].awaited)
             return;
-    found.missing = missing = ARENA_ARRAY(&g->arena, struct audit_missing, g->n);
-    for (const struct member_result *m = g->members; m < g->members + g->n; m++)
-        if (m->error)
-            missing[found.n_missing++] = (struct audit_missing){ m->name, m->error };
-    merge(g, &found);
-    struct audit_gathering **link = &n->state.audit->gatherings;
+    struct audit_found found = audit_merge(g->results, g->n, g->query->limit, &g->arena);
+    struct audit_gathering **link = &n->state.audit_gatherings;
     while (*link != g)
         link = &(*link)->next;
     *link = g->next;
@@ -143,67 +177,75 @@ static void finish_if_complete(struct audit_gathering *g)
     mem_free(&n->alloc, g, sizeof(*g));
 }
 
-/* ---- asking the members ---- */
-
-static void take_result(struct audit_gathering *g, struct member_result *m, struct span lines,
-                        struct span last)
+/* Takes the result of the i-th member. `gap` says what it lacks, and may be empty. */
+static void take_result(struct audit_gathering *g, size_t i, struct span lines, struct span last,
+                        struct span gap)
 {
+    struct asked_member *m = &g->members[i];
     m->awaited = false;
-    m->lines = arena_copy(&g->arena, lines);
-    m->last = arena_copy(&g->arena, last);
-    finish_if_complete(g);
+    m->missing.error = arena_copy(&g->arena, gap);
+    g->results[i] = (struct audit_found){ .lines = arena_copy(&g->arena, lines),
+                                          .last = arena_copy(&g->arena, last),
+                                          .missing = &m->missing,
+                                          .n_missing = gap.len > 0 };
+}
+
+static void take_refusal(struct audit_gathering *g, size_t i, enum err e, const char *why)
+{
+    take_result(g, i, SPAN_NONE, SPAN_NONE, span_text(why ? why : err_native_text(e)));
+    g->results[i].refusal = e;
 }
 
 static void on_searched_here(void *context, const struct audit_found *found)
 {
-    struct audit_gathering *g = context;
-    take_result(g, g->members, found->lines, found->last);
+    take_result(context, 0, found->lines, found->last, gap_of(found));
+    finish_if_complete(context);
 }
 
 /* This member's own search always ends, and reads the query until then. */
 static void stop_waiting(void *context)
 {
     struct audit_gathering *g = context;
-    for (struct member_result *m = g->members + 1; m < g->members + g->n; m++) {
-        m->error = m->awaited ? "it did not answer in time" : m->error;
-        m->awaited = false;
-    }
+    for (size_t i = 1; i < g->n; i++)
+        if (g->members[i].awaited)
+            take_refusal(g, i, ERR_TIMEOUT, "it did not answer in time");
     finish_if_complete(g);
 }
 
-static void ask_member(struct audit_gathering *g, const struct member *member)
+/* Returns true if the member's answer is awaited. */
+static bool ask_member(struct audit_gathering *g, const struct member *member)
 {
-    struct member_result *m = &g->members[g->n++];
+    size_t i = g->n++;
     struct peer_frame f = { .type = PEER_AUDIT_ASK,
                             .audit_ask = { g->id, g->query->raw, g->query->as_owner } };
-    m->id = member->id;
-    m->name =
-        arena_text(&g->arena, member->info.name.len ? member->info.name : member->info.peer_url);
+    struct span name = member->info.name.len ? member->info.name : member->info.peer_url;
+    g->members[i] = (struct asked_member){ .id = member->id,
+                                           .awaited = true,
+                                           .missing.member = arena_copy(&g->arena, name) };
     if (!peers_send(g->node, member->id, &f))
-        m->error = peers_connected(g->node, member->id)
-                       ? "it runs an earlier release, so ask it directly"
-                       : "it cannot be reached";
-    m->awaited = !m->error;
+        take_refusal(g, i, ERR_UNHEALTHY,
+                     peers_connected(g->node, member->id)
+                         ? "it runs an earlier release, so ask it directly"
+                         : "it cannot be reached");
+    return g->members[i].awaited;
 }
 
 enum err audit_start_search(struct node *n, const struct audit_query *query, audit_done *done,
                             void *context)
 {
-    struct audit *a = n->state.audit;
+    const struct cluster *c = replica_members(n);
     size_t running = 0;
-    if (!a || query->local || replica_members(n)->alone)
-        return audit_search_own_log(n, query, done, context);
-    for (const struct audit_gathering *g = a->gatherings; g; g = g->next)
+    for (const struct audit_gathering *g = n->state.audit_gatherings; g; g = g->next)
         running++;
     struct audit_gathering *g = mem_zero(&n->alloc, sizeof(*g));
     enum err e = running < AUDIT_SEARCHES_MAX ? audit_search_own_log(n, query, on_searched_here, g)
                                               : ERR_OVERLOADED;
-    if (e != ERR_OK) {
+    if (e == ERR_OVERLOADED) {
         mem_free(&n->alloc, g, sizeof(*g));
         return e;
     }
     /* With a random ID, a late answer from before a restart matches no new search. */
-    *g = (struct audit_gathering){ .next = a->gatherings,
+    *g = (struct audit_gathering){ .next = n->state.audit_gatherings,
                                    .node = n,
                                    .id = loop_random() >> 1,
                                    .query = query,
@@ -212,26 +254,33 @@ enum err audit_start_search(struct node *n, const struct audit_query *query, aud
                                    .timer = { .callback = stop_waiting, .context = g },
                                    .n = 1,
                                    .members[0].awaited = true };
-    a->gatherings = g;
+    n->state.audit_gatherings = g;
     arena_open(&g->arena, &n->alloc);
-    for (size_t i = 0; i < replica_members(n)->n; i++)
-        if (replica_members(n)->members[i].id != n->header.member_id)
-            ask_member(g, &replica_members(n)->members[i]);
-    loop_timer_set(n->loop, &g->timer, loop_now_ms(n->loop) + AUDIT_MEMBER_WAIT_MS);
+    g->members[0].missing.member = arena_copy(&g->arena, span_text(n->params.name));
+    if (e != ERR_OK)
+        take_refusal(g, 0, e, NULL);
+    bool awaits_others = false;
+    for (size_t i = 0; !query->local && i < c->n; i++)
+        if (c->members[i].id != n->header.member_id)
+            awaits_others |= ask_member(g, &c->members[i]);
+    loop_timer_set(n->loop, &g->timer,
+                   loop_now_ms(n->loop) + (awaits_others ? AUDIT_MEMBER_WAIT_MS : 0));
     return ERR_OK;
 }
 
 static void on_answer(struct node *n, uint64_t from, const struct peer_audit *answer)
 {
-    struct audit_gathering *g = n->state.audit ? n->state.audit->gatherings : NULL;
+    struct audit_gathering *g = n->state.audit_gatherings;
     while (g && g->id != answer->id)
         g = g->next;
     for (size_t i = 1; g && i < g->n; i++) {
-        struct member_result *m = &g->members[i];
-        if (m->id != from || !m->awaited)
+        if (g->members[i].id != from || !g->members[i].awaited)
             continue;
-        m->error = answer->error == ERR_OK ? NULL : err_native_text(answer->error);
-        take_result(g, m, answer->lines, answer->last);
+        if (answer->error == ERR_OK)
+            take_result(g, i, answer->lines, answer->last, answer->gap);
+        else
+            take_refusal(g, i, answer->error, NULL);
+        finish_if_complete(g);
         return;
     }
 }
@@ -245,9 +294,9 @@ bool audit_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame 
     return f->type == PEER_AUDIT_ASK || f->type == PEER_AUDIT;
 }
 
-void audit_stop_waiting_for_members(struct audit *a)
+void audit_stop_waiting_for_members(struct node *n)
 {
-    for (struct audit_gathering *g = a->gatherings, *next; g; g = next) {
+    for (struct audit_gathering *g = n->state.audit_gatherings, *next; g; g = next) {
         next = g->next;
         stop_waiting(g);
     }

@@ -232,11 +232,11 @@ static bool audit_open(struct node *n)
 static void audit_close(struct node *n)
 {
     struct audit *a = n->state.audit;
+    audit_stop_waiting_for_members(n);
     if (!a)
         return;
     loop_timer_clear(n->loop, &a->slow_timer);
     a->closing = true;
-    audit_stop_waiting_for_members(a);
     thread_drain(a->worker);
     a->reopen_wanted = false;
     a->retry_ms = 0;

@@ -10,7 +10,7 @@
 #include "node/audit/audit_int.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { BLOCK_BYTES = 256 << 10 };
+enum { BLOCK_BYTES = 256 << 10, FIRST_LINE_BYTES = 32 << 10 };
 
 /* The worker thread owns this struct from audit_search_own_log until the search is done. */
 struct audit_search {
@@ -20,15 +20,17 @@ struct audit_search {
     void *context;
     struct node *node;
     const struct audit_query *ask;
-    const char *path;
+    char path[PARAM_TEXT_MAX];
     int files;
     struct alloc heap;
     struct arena arena;
     struct buf lines, block, tail;
-    uint64_t looked;
+    struct buf gap;  /* says what could not be searched */
+    uint64_t looked; /* bytes of the lines before `until` */
     int64_t found;
     bool over;
     char seen[32], told[32]; /* timestamps of the last examined line and the last match */
+    char oldest[32];         /* the time of the first line of the last file that had one */
     const char *last;        /* all lines from this time onward have been examined */
 };
 
@@ -158,13 +160,16 @@ static void examine_line(struct audit_search *s, struct span line)
     const struct audit_query *q = s->ask;
     const struct jdoc *v = read_line(s, line);
     struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
-    if (!time.len || (q->until.len && span_compare(time, q->until) >= 0))
+    if (time.len && q->until.len && span_compare(time, q->until) >= 0)
+        return;
+    s->looked += line.len;
+    if (!time.len)
         return;
     if (q->since.len && span_compare(time, q->since) < 0) {
         s->over = true;
         return;
     }
-    if (s->looked > AUDIT_LOOK_BYTES_MAX && !span_is(time, s->seen)) {
+    if (s->looked > (uint64_t)q->scan_bytes && s->seen[0] && !span_is(time, s->seen)) {
         stop_at(s, s->seen);
         return;
     }
@@ -231,14 +236,39 @@ static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end
     return ERR_OK;
 }
 
+/* Notes the time at which the file begins, and sets *end to 0 if all of it is too new. */
+static enum err read_first_line(struct audit_search *s, struct file *f, uint64_t *end)
+{
+    size_t n = *end > FIRST_LINE_BYTES ? FIRST_LINE_BYTES : (size_t)*end;
+    buf_reset(&s->block);
+    enum err e = n ? file_read(f, 0, buf_room(&s->block, n), n) : ERR_OK;
+    struct span start = span_of(s->block.data, n);
+    const struct jdoc *v = n && e == ERR_OK ? read_line(s, span_cut(&start, '\n')) : NULL;
+    struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
+    if (time.len)
+        copy_time(s->oldest, time);
+    if (s->ask->until.len && span_compare(time, s->ask->until) >= 0)
+        *end = 0;
+    return e;
+}
+
+/* Returns the buffer to which the caller appends one more reason. */
+static struct buf *add_gap(struct audit_search *s)
+{
+    buf_text(&s->gap, s->gap.len ? ", and " : "");
+    return &s->gap;
+}
+
 static enum err search_file(struct audit_search *s, const char *path)
 {
     struct file *f;
     uint64_t end = 0;
-    enum err e = file_open(path, FILE_READ, &f);
+    enum err e = file_open(path, FILE_CACHED, &f);
     if (e != ERR_OK)
         return e;
     e = file_size(f, &end);
+    if (e == ERR_OK)
+        e = read_first_line(s, f, &end);
     if (e == ERR_OK)
         e = skip_newer(s, f, &end);
     buf_reset(&s->tail);
@@ -251,26 +281,59 @@ static enum err search_file(struct audit_search *s, const char *path)
         s->block.len = n;
         buf_span(&s->block, buf_all(&s->tail));
         end -= n;
-        s->looked += n;
         search_block(s, end == 0);
-        if (s->looked > 2 * (uint64_t)AUDIT_LOOK_BYTES_MAX && !s->over)
-            stop_at(s, s->seen); /* hard limit, in case all lines have the same timestamp */
-        if (s->tail.len > BLOCK_BYTES)
-            e = ERR_CORRUPT; /* no valid line is this long */
+        /* No valid line is this long, and no millisecond has this many lines. */
+        if (s->tail.len > BLOCK_BYTES || s->looked > 2 * (uint64_t)AUDIT_SCAN_BYTES_MAX)
+            e = s->over ? ERR_OK : ERR_CORRUPT;
     }
     file_close(f);
     return e;
 }
 
+/* logrotate may have compressed the file. */
+static bool is_compressed(const char *path)
+{
+    static const char *const endings[] = { "gz", "xz", "zst", "bz2" };
+    for (size_t i = 0; i < sizeof(endings) / sizeof(*endings); i++) {
+        char name[PARAM_TEXT_MAX + 32];
+        struct file *f;
+        snprintf(name, sizeof(name), "%s.%s", path, endings[i]);
+        enum err e = file_open(name, FILE_CACHED, &f);
+        if (e == ERR_OK)
+            file_close(f);
+        if (e != ERR_NOT_FOUND)
+            return true;
+    }
+    return false;
+}
+
+/* Files beyond the number that is kept now are searched too, as long as they follow each other. */
 static void run_search(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
-    for (int i = 0; i <= s->files && !s->over; i++) {
+    int oldest = 0; /* the highest number that a file has */
+    for (int i = 0; (i <= s->files || oldest == i - 1) && !s->over; i++) {
         char path[PARAM_TEXT_MAX + 16];
         snprintf(path, sizeof(path), i ? "%s.%d" : "%s", s->path, i);
-        if (search_file(s, path) != ERR_OK)
-            return; /* there are no older files */
+        const char *name = strrchr(s->path, '/') ? strrchr(path, '/') + 1 : path;
+        enum err e = search_file(s, path);
+        if (e == ERR_NOT_FOUND && !is_compressed(path))
+            continue;
+        if (i > oldest + 1)
+            buf_format(add_gap(s), "the file that followed %s is missing", name);
+        if (e != ERR_OK)
+            buf_format(add_gap(s), "%s %s", name,
+                       e == ERR_NOT_FOUND ? "is compressed"
+                       : e == ERR_CORRUPT ? "is damaged"
+                                          : "cannot be read");
+        /* An error in the folder would repeat for every number. */
+        if (e != ERR_OK && i > s->files)
+            return;
+        oldest = i;
     }
+    /* Until the last number is in use, no rotation has deleted anything. */
+    if (!s->over && s->ask->since.len && oldest >= s->files && s->oldest[0])
+        buf_format(add_gap(s), "its kept files begin at %s", s->oldest);
 }
 
 /* ---- requests and results ---- */
@@ -282,6 +345,7 @@ static void search_free(struct audit_search *s)
     buf_close(&s->lines);
     buf_close(&s->block);
     buf_close(&s->tail);
+    buf_close(&s->gap);
     arena_close(&s->arena);
     mem_free(&n->alloc, s, sizeof(*s));
 }
@@ -289,7 +353,8 @@ static void search_free(struct audit_search *s)
 static void done(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
-    struct audit_found found = { .lines = buf_all(&s->lines),
+    const struct audit_missing gap = { .error = buf_all(&s->gap) };
+    struct audit_found found = { .lines = buf_all(&s->lines), .missing = &gap, .n_missing = s->gap.len > 0,
                                  .last = span_text(s->last ? s->last : "") };
     s->done(s->context, &found);
     search_free(s);
@@ -310,13 +375,14 @@ enum err audit_search_own_log(struct node *n, const struct audit_query *ask, aud
     s->context = context;
     s->node = n;
     s->ask = ask;
-    s->path = a->path;
+    snprintf(s->path, sizeof(s->path), "%s", a->path);
     s->files = a->files;
     alloc_heap(&s->heap);
     arena_open(&s->arena, &s->heap);
     buf_open(&s->lines, &s->heap);
     buf_open(&s->block, &s->heap);
     buf_open(&s->tail, &s->heap);
+    buf_open(&s->gap, &s->heap);
     s->next = a->asked;
     a->asked = s;
     a->searches++;

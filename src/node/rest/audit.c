@@ -1,22 +1,20 @@
 /* Searches the audit log for /v1/audit. */
-#include <stdio.h>
 #include "node/audit/audit.h"
 #include "api/rest/access/audit.h"
 #include "core/project/project.h"
+#include "core/region/table/table.h"
 #include "node/rest/rest_int.h"
 
-static void on_search_done(void *context, const struct audit_found *f)
+struct search {
+    struct call *call;
+    void (*then)(struct call *call, const struct audit_found *found);
+};
+
+static void on_search_done(void *context, const struct audit_found *found)
 {
-    struct call *call = context;
-    struct node *n = call->node;
-    struct http_answer a;
-    char member[20];
-    if (!call_release_hold(call))
-        return;
-    snprintf(member, sizeof(member), "%016llx", (unsigned long long)n->header.member_id);
-    rest_respond_audit(call->rest->audit, f, span_text(member), replica_members(n)->n, &n->turn,
-                       &a);
-    call_answer_http(call, &a);
+    const struct search s = *(struct search *)context;
+    if (call_release_hold(s.call))
+        s.then(s.call, found);
 }
 
 static bool audits_project(struct call *call)
@@ -26,7 +24,8 @@ static bool audits_project(struct call *call)
                                                  call->rest->audit->project, &call->arena);
 }
 
-void audit_log_run_search(struct call *call, const struct reply *reply)
+void audit_log_run_search(struct call *call, const struct reply *reply,
+                          void (*then)(struct call *call, const struct audit_found *found))
 {
     struct audit_query *q = call->rest->audit;
     /* A member's search is authorized and rate-limited as a read of the project's record. */
@@ -41,7 +40,15 @@ void audit_log_run_search(struct call *call, const struct reply *reply)
         call_answer_rest(call, reply);
         return;
     }
-    enum err e = audit_start_search(call->node, q, on_search_done, call);
+    const struct regions *regions = call->node->machine.regions;
+    if (q->region.len &&
+        (!regions_current_table(regions) || !span_equal(q->region, regions_local_name(regions)))) {
+        then(call, NULL);
+        return;
+    }
+    struct search *s = ARENA_NEW(&call->arena, struct search);
+    *s = (struct search){ call, then };
+    enum err e = audit_start_search(call->node, q, on_search_done, s);
     if (e == ERR_OK)
         call_hold(call);
     else

@@ -308,8 +308,8 @@ void forward_step(struct call *call, struct span region, const char *method, con
     x->target =
         span_equal(region, regions_local_name(call->node->machine.regions)) ? SPAN_NONE : region;
     x->answered = answered;
-    forward_http_request_to_target_region(x, &r, proven_user(call, &who),
-                                          call->rest->regions->wait_ms + FORWARD_MS);
+    int64_t wait_ms = call->rest->route == REST_AUDIT ? 0 : call->rest->regions->wait_ms;
+    forward_http_request_to_target_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
 bool forward_step_succeeded(const struct routing_call_state *routing)

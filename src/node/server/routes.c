@@ -38,6 +38,11 @@ static void plan_change(struct call *call, const struct reply *reply)
     secrets_prepare_change(call, reply, transaction_on_rest_reply);
 }
 
+static void search_audit(struct call *call, const struct reply *reply)
+{
+    audit_log_run_search(call, reply, regions_extend_audit_search);
+}
+
 /* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the
  * store request that the route's rest_parse_x_request function has built. */
 /* clang-format off */
@@ -46,7 +51,7 @@ static const struct rest_handler
                        .answering = polling_clients_record_config_read },
     on_transaction = { .start = call_send_rest_to_store, .replied = plan_change },
     on_secrets     = { .start = secrets_handle_rest, .replied = secrets_on_rest_reply },
-    on_audit       = { .start = call_send_rest_to_store, .replied = audit_log_run_search },
+    on_audit       = { .start = call_send_rest_to_store, .replied = search_audit },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_own_environments = { .start = own_environments_handle_rest },
     on_issuers     = { .start = issuers_handle_rest },

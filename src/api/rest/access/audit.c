@@ -47,6 +47,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
         *a->detail = "limit must be a number from 1 to 1000";
         return query_parse_int(value, 1, REST_PAGE_MAX, &q->limit);
     }
+    if (span_is(name, "scan_bytes")) {
+        *a->detail = "scan_bytes must be a number from 1048576 to 67108864";
+        return query_parse_int(value, AUDIT_SCAN_BYTES_MIN, AUDIT_SCAN_BYTES_MAX, &q->scan_bytes);
+    }
     if (span_is(name, "format")) {
         q->as_lines = span_is(value, "lines");
         *a->detail = "format must be json or lines";
@@ -59,8 +63,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return *flag || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: prefix text project user since until limit "
-                 "format brief previews local partial";
-    if (span_is(name, "prefix"))
+                 "format brief previews local partial region scan_bytes";
+    if (span_is(name, "region"))
+        q->region = value;
+    else if (span_is(name, "prefix"))
         q->prefix = value;
     else if (span_is(name, "text"))
         q->text = value;
@@ -78,13 +84,15 @@ enum err rest_read_audit_query(struct span query, struct arena *arena, struct au
                                const char **detail)
 {
     struct asking a = { out, arena, detail };
-    *out = (struct audit_query){ .raw = arena_copy(arena, query), .limit = REST_PAGE_DEFAULT };
+    *out = (struct audit_query){ .raw = arena_copy(arena, query), .limit = REST_PAGE_DEFAULT, .scan_bytes = AUDIT_SCAN_BYTES_MAX };
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(query, arena, take_pair, &a);
+    if (e == ERR_OK && out->local && out->region.len)
+        return http_refuse(detail, ERR_BAD_REQUEST, "give either local or region");
     if (e != ERR_OK || !out->partial || !out->as_lines)
         return e;
     return http_refuse(detail, ERR_BAD_REQUEST,
-                       "format=lines cannot name a missing member; use partial without it");
+                       "format=lines cannot name what is missing; use partial without it");
 }
 
 enum err rest_parse_audit_request(const struct http_request *http, struct arena *arena,
@@ -112,13 +120,23 @@ static void write_lines(struct jsonw *w, struct span lines)
     jsonw_array_end(w);
 }
 
-static void write_missing(struct jsonw *w, const struct audit_found *found)
+static const char *describe(const struct audit_missing *m, struct arena *arena)
+{
+    return arena_format(arena, "%s%.*s%s%s%.*s was not searched in full: %.*s",
+                        m->member.len ? "member " : "", SPAN_ARG(m->member),
+                        m->member.len && m->region.len ? " of " : "",
+                        m->region.len ? "region " : "", SPAN_ARG(m->region), SPAN_ARG(m->error));
+}
+
+static void write_missing(struct jsonw *w, const struct audit_found *found, struct arena *arena)
 {
     jsonw_put_array(w, "missing");
     for (size_t i = 0; i < found->n_missing; i++) {
         jsonw_object(w);
-        jsonw_put_string(w, "member", found->missing[i].member);
-        jsonw_put_string(w, "error", found->missing[i].error);
+        jsonw_put_text_if_set(w, "region", found->missing[i].region);
+        jsonw_put_text_if_set(w, "member", found->missing[i].member);
+        jsonw_put_text(w, "error", found->missing[i].error);
+        jsonw_put_string(w, "text", describe(&found->missing[i], arena));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -131,12 +149,11 @@ void rest_respond_audit(const struct audit_query *ask, const struct audit_found 
     struct buf b;
     struct jsonw w;
     if (found->n_missing && !ask->partial) {
-        http_build_error(ERR_UNHEALTHY,
-                         arena_format(arena,
-                                      "the audit log of member %s was not searched: %s; add "
-                                      "partial=true for the records of the others",
-                                      found->missing[0].member, found->missing[0].error),
-                         arena, out);
+        buf_open(&b, arena->alloc);
+        for (size_t i = 0; i < found->n_missing; i++)
+            buf_format(&b, "%s; ", describe(&found->missing[i], arena));
+        buf_text(&b, "add partial=true for the other records");
+        http_build_error(ERR_UNHEALTHY, arena_text(arena, arena_take(arena, &b)), arena, out);
         return;
     }
     buf_open(&b, arena->alloc);
@@ -149,7 +166,7 @@ void rest_respond_audit(const struct audit_query *ask, const struct audit_found 
     jsonw_object(&w);
     jsonw_put_text(&w, "member", member);
     jsonw_put_number(&w, "members", (int64_t)members);
-    write_missing(&w, found);
+    write_missing(&w, found, arena);
     write_lines(&w, found->lines);
     jsonw_put_text_if_set(&w, "next_until", found->last);
     jsonw_object_end(&w);

@@ -1,4 +1,4 @@
-/* `confman audit`: searches the audit logs of all members, newest first. */
+/* `confman audit`: searches the audit logs of all members and regions, newest first. */
 #include <string.h>
 #include "base/format.h"
 #include "cli/client.h"
@@ -11,20 +11,15 @@
 #include "cli/cmd/moment.h"
 #include "io/terminal/terminal.h"
 
-static void path_of(const struct options *o, const char *route, struct buf *path,
-                    struct arena *arena)
-{
-    buf_reset(path);
-    buf_text(path, route);
-    path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
-    path_query(path, "project", o->project);
-    path_query(path, "brief", option_flag(o, "steps") ? NULL : "true");
-    path_query(path, "previews", option_flag(o, "previews") ? "true" : NULL);
-    path_query(path, "user", option_text(o, "by"));
-    path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
-    path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
-    path_number(path, "limit", option_number(o, "limit"));
-}
+enum { PAGE_RECORDS = 1000, SCAN_BYTES_MIN = 1 << 20, SCAN_BYTES_MAX = 64 << 20 };
+
+struct search {
+    const struct options *o;
+    const char *since, *until; /* of the next page; NULL for no bound */
+    int64_t left;              /* records that --limit still allows */
+    int64_t scan_bytes;
+    json_t *gaps; /* The keys say what was not searched. */
+};
 
 /* A pipe gets each record as a line of JSON. */
 static const struct column columns[] = {
@@ -60,18 +55,19 @@ static bool repeats_login(json_t *seen, const json_t *record, struct arena *aren
     return repeats;
 }
 
-static void print_records(const struct options *o, const json_t *records, struct arena *arena)
+static void print_records(const struct options *o, const json_t *records, size_t n)
 {
-    size_t n = json_array_size(records), repeated = 0;
-    size_t limit = (size_t)option_number(o, "limit");
+    size_t repeated = 0;
     struct table *t = n && !o->json ? table_open(columns, NULL) : NULL;
+    struct arena arena;
+    arena_open(&arena, &cli_heap);
     json_t *logins = json_object();
-    for (size_t i = 0; i < n && (!limit || i < limit); i++) {
+    for (size_t i = 0; i < n; i++) {
         json_t *record = json_array_get(records, i);
         if (!t) {
             door_print(record, false);
             putchar('\n');
-        } else if (terminal_stdout_is_tty() && repeats_login(logins, record, arena)) {
+        } else if (terminal_stdout_is_tty() && repeats_login(logins, record, &arena)) {
             repeated++;
         } else {
             add_record(t, record);
@@ -79,45 +75,103 @@ static void print_records(const struct options *o, const json_t *records, struct
     }
     table_close(t);
     json_decref(logins);
+    arena_close(&arena);
     if (repeated)
         printf("(repeated logins within a minute: %zu; --json shows all)\n", repeated);
-    if (limit && n > limit)
-        cli_error(EXIT_DONE, "warning: --limit hides some of the records that were found");
 }
 
-/* The records of the other members are printed even if one is missing, but the command fails. */
-static int run_audit(const struct options *o, struct arena *arena)
+/* `old` leaves out the parameters that release 0.4 refuses. */
+static int ask(const struct search *s, bool old, json_t **page)
 {
+    const struct options *o = s->o;
     struct options patient = *o;
     struct buf path;
-    json_t *answer = NULL, *m;
-    size_t i;
-    buf_open(&path, arena->alloc);
-    path_of(o, "/v1/audit?partial=true", &path, arena);
     patient.patient = true; /* The server waits for the other members. */
-    cli_suppress_http_errors_containing("unknown query parameter");
-    int status = door_read(&patient, "GET", &path, SPAN_NONE, &answer);
-    if (cli_suppress_http_errors_containing(NULL)) {
-        path_of(o, "/v1/audit", &path, arena);
-        status = door_read(o, "GET", &path, SPAN_NONE, &answer);
-        if (status == EXIT_DONE)
-            status = cli_error(EXIT_UNREACHABLE, "audit: this member has searched only its own "
-                                                 "log, because it is older than release 0.5");
-    }
+    buf_open(&path, &cli_heap);
+    buf_text(&path, old ? "/v1/audit" : "/v1/audit?partial=true");
+    path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
+    path_query(&path, "project", o->project);
+    path_query(&path, "brief", option_flag(o, "steps") ? NULL : "true");
+    path_query(&path, "previews", option_flag(o, "previews") ? "true" : NULL);
+    path_query(&path, "user", option_text(o, "by"));
+    path_query(&path, "since", s->since);
+    path_query(&path, "until", s->until);
+    path_number(&path, "limit", s->left < PAGE_RECORDS ? s->left : PAGE_RECORDS);
+    path_number(&path, "scan_bytes", old ? 0 : s->scan_bytes);
+    int status = door_read(&patient, "GET", &path, SPAN_NONE, page);
     buf_close(&path);
-    print_records(o, json_object_get(answer, "items"), arena);
-    if (json_object_get(answer, "next_until"))
-        cli_error(EXIT_DONE,
-                  "warning: the search stopped early; for older records, repeat it with --until %s",
-                  jsonr_get_string(answer, "next_until"));
-    json_array_foreach(json_object_get(answer, "missing"), i, m)
-    {
-        status = cli_error(EXIT_UNREACHABLE,
-                           "audit: the output is incomplete, because the log of member %s was not "
-                           "searched: %s",
-                           jsonr_get_string(m, "member"), jsonr_get_string(m, "error"));
+    return status;
+}
+
+static int read_page(struct search *s, json_t **page)
+{
+    const json_t *gap;
+    size_t i;
+    cli_suppress_http_errors_containing("unknown query parameter");
+    int status = ask(s, false, page);
+    if (cli_suppress_http_errors_containing(NULL)) {
+        status = ask(s, true, page);
+        json_object_set_new(
+            s->gaps, "this member has searched only its own log, because it is older than release 0.5",
+            json_true());
     }
-    json_decref(answer);
+    json_array_foreach(json_object_get(*page, "missing"), i, gap)
+        json_object_set_new(s->gaps, jsonr_get_string(gap, "text"), json_true());
+    return status;
+}
+
+/* Prints a page. Returns false if it is the last. */
+static bool print_page(struct search *s, const json_t *page, struct arena *arena)
+{
+    const json_t *records = json_object_get(page, "items");
+    int64_t n = (int64_t)json_array_size(records);
+    bool more = json_object_get(page, "next_until") != NULL;
+    print_records(s->o, records, (size_t)(n < s->left ? n : s->left));
+    s->left -= n;
+    s->until = arena_text(arena, jsonr_get_text(page, "next_until"));
+    /* What a member has scanned beyond the end of a full page, it scans again for the next one. */
+    s->scan_bytes = n >= PAGE_RECORDS ? s->scan_bytes / 2 : s->scan_bytes * 2;
+    s->scan_bytes = s->scan_bytes < SCAN_BYTES_MIN   ? SCAN_BYTES_MIN
+                    : s->scan_bytes > SCAN_BYTES_MAX ? SCAN_BYTES_MAX
+                                                     : s->scan_bytes;
+    if (s->left < 0 || (more && !s->left))
+        cli_error(EXIT_DONE, "warning: --limit has ended the search; older records may match");
+    return more && s->left > 0 && fflush(stdout) == 0;
+}
+
+/* The records that were found are printed even if others are missing, but the command fails. */
+static int run_audit(const struct options *o, struct arena *arena)
+{
+    struct search s = { .o = o,
+                        .since = cli_time_argument_to_unix_ms(option_text(o, "since"), arena),
+                        .until = cli_time_argument_to_unix_ms(option_text(o, "until"), arena),
+                        .left = option_number(o, "limit") ? option_number(o, "limit") : INT64_MAX,
+                        .scan_bytes = SCAN_BYTES_MIN,
+                        .gaps = json_object() };
+    const char *gap, *until = s.until;
+    json_t *page, *unused;
+    int status = EXIT_DONE;
+    for (bool more = true, first = true; more; first = false) {
+        page = NULL;
+        status = read_page(&s, &page);
+        more = status == EXIT_DONE && print_page(&s, page, arena);
+        json_decref(page);
+        if (status != EXIT_DONE && !first)
+            status = cli_error(EXIT_UNREACHABLE,
+                               "audit: the output is incomplete; go on with --until %s", s.until);
+    }
+    /* The server compares only `since` with its kept files, because `until` is also the cursor. */
+    if (status == EXIT_DONE && until && !s.since && s.left > 0) {
+        s.since = s.until = until;
+        page = NULL;
+        status = read_page(&s, &page);
+        json_decref(page);
+    }
+    fflush(stdout);
+    json_object_foreach(status == EXIT_DONE ? s.gaps : NULL, gap, unused)
+        cli_error(EXIT_DONE, "audit: the output is incomplete: %s", gap);
+    status = status == EXIT_DONE && json_object_size(s.gaps) ? EXIT_UNREACHABLE : status;
+    json_decref(s.gaps);
     return status;
 }
 
@@ -148,9 +202,9 @@ const struct cli_command audit_command = {
     .name = "audit",
     .group = GROUP_OPERATIONS,
     .summary = "see who changed what",
-    .text = "search the audit logs of all members for who did what, newest first. PREFIX begins a "
-            "name or a store key. Piped output is JSON lines. The command fails if the log of a "
-            "member is missing. A project's owners need --project",
+    .text = "search the audit logs of all members and regions for who did what, newest first. "
+            "PREFIX begins a name or a store key. Piped output is JSON lines. The command exits "
+            "with 3 if something could not be searched. A project's owners need --project",
     .example = "confman audit shop/workers --by ann --since 2d",
     .verbs = audit_verbs,
 };
