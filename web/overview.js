@@ -129,6 +129,7 @@ const details = (c) => [
       x.name || "Not started",
       facts([
         ["State", memberState(x)[1]],
+        ["Release", health.report?.members.find((y) => y.id === x.id)?.release || "–"],
         ["ID", h("code", {}, x.id)],
         ["Client address", x.client || "–"],
         ["Peer address", x.peer || "–"],

@@ -196,7 +196,7 @@ static void check_versions(struct doctor_report *r)
                               SPAN_ARG(self->facts.release)))
                 ->action = "Finish the upgrade.";
     }
-    /* The leader's --hold-level is not known here, but it shows in a version that stays behind. */
+    /* Another member's --hold-level shows only in a version that stays behind. */
     if (c->version < self->version && (all_same || c->held))
         doctor_add(r, DOCTOR_VERSIONS, DOCTOR_ADVICE, NULL,
                    "The cluster version is held at %u: the previous release can be put back, and "

@@ -308,7 +308,7 @@ void forward_step(struct call *call, struct span region, const char *method, con
     x->target =
         span_equal(region, regions_local_name(call->node->machine.regions)) ? SPAN_NONE : region;
     x->answered = answered;
-    int64_t wait_ms = call->rest->route == REST_AUDIT ? 0 : call->rest->regions->wait_ms;
+    int64_t wait_ms = call->rest->route == ROUTE_AUDIT ? 0 : call->rest->regions->wait_ms;
     forward_http_request_to_target_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 

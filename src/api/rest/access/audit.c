@@ -160,6 +160,8 @@ void rest_respond_audit(const struct audit_query *ask, const struct audit_found 
     if (ask->as_lines) {
         buf_span(&b, found->lines.len ? found->lines : SPAN("\n"));
         http_answer_set_body(out, 200, "application/x-ndjson", &b, arena);
+        if (found->last.len)
+            http_answer_add_header(out, "x-confman-next-until", arena_copy(arena, found->last));
         return;
     }
     jsonw_open(&w, &b);

@@ -7,12 +7,15 @@
 #include "cli/options.h"
 #include "cli/output.h"
 
+#define FINALIZE "confman cluster finalize"
+
 static void print_members(const json_t *report)
 {
     static const struct column columns[] = {
         { "NAME", "server               %s", .field = "name" },
         { "ROLE", " role=%s", .field = "role" },
         HEALTH_COLUMNS,
+        { "RELEASE", " release=%s", .field = "release", .optional = true },
         { "CLIENTS", NULL, .field = "client" },
         { 0 },
     };
@@ -60,6 +63,9 @@ static void print_summary(const struct options *o, const struct pb_status_respon
         printf("%s\n", terminal_escape_single_line(jsonr_get_string(report, "verdict")));
     if (jsonr_get_bool(report, "copy"))
         printf("This cluster is a test copy, and contacts no other system.\n");
+    if (json_object_get(report, "held_version"))
+        printf("The cluster version is held at %lld. To close the way back, run: " FINALIZE "\n",
+               jsonr_get_integer(report, "held_version"));
 }
 
 /* Prints the fields of a server's Status response. `report` is confman's health report, or NULL if
@@ -92,6 +98,9 @@ static void print_fields(const struct options *o, const struct pb_status_respons
         }
         if (report && jsonr_get_bool(report, "copy"))
             printf("%-20s %s\n", "copy", "this cluster is a test copy");
+        if (json_object_get(report, "held_version"))
+            printf("%-20s %lld, until " FINALIZE "\n", "held_version",
+                   jsonr_get_integer(report, "held_version"));
         if (report)
             print_members(report);
         print_limits(o, report, false);
@@ -113,6 +122,7 @@ static void print_fields(const struct options *o, const struct pb_status_respons
         jsonw_put_bool(&w, "writable", jsonr_get_bool(report, "writable"));
         if (jsonr_get_bool(report, "copy"))
             jsonw_put_bool(&w, "copy", true);
+        jsonw_put_number_if_set(&w, "held_version", jsonr_get_integer(report, "held_version"));
         jsonw_put_raw(&w, "members", buf_all(&members));
         buf_close(&members);
         json_t *more = json_pack("{s:O*, s:O*}", "verdict", json_object_get(report, "verdict"),
@@ -214,7 +224,7 @@ const struct cli_command status_command = {
     .name = "status",
     .group = GROUP_OPERATIONS,
     .summary = "show the state of each member",
-    .text = "show each member's role, state, lag, version and free disk space, and the use of the "
+    .text = "show each member's role, state, lag, release and free disk space, and the use of the "
             "limits with its trend. Exits with 1 if "
             "the cluster cannot accept writes",
     .example = "confman status --output json",
