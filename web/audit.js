@@ -1,5 +1,5 @@
-// Audit: who did what, and when, from the logs of all members.
-import { h, button, clock, count, debounced } from "./dom.js";
+// Audit: who did what, and when, from the logs of all members and regions.
+import { h, button, clock, complain, count, debounced, note, saveFile } from "./dom.js";
 import { get, queryOf } from "./http.js";
 import {
   banner,
@@ -20,7 +20,8 @@ import {
 import { titleIn } from "./scope.js";
 
 const PAGE = 100,
-  EXPORT_MAX = 1000, // lines
+  EXPORT_MAX = 100000, // lines
+  REQUEST_MAX = 1000, // lines
   KEYS_SHOWN = 3, // of one line, until it is expanded
   PAUSE_MS = 250;
 const COLUMNS = ["When", "What happened", "API", "Result", ">Revision"];
@@ -51,10 +52,37 @@ const row = (line) => [
     line.reason ? ` “${textOf(line.reason)}”` : null,
     names(line),
   ),
-  hint(line.door),
+  hint(line.region ? `${line.door} in ${line.region}` : line.door),
   line.result === "ok" || line.dry_run ? hint(line.result) : chip(line.result, "bad unbroken"),
   line.revision,
 ];
+
+/**
+ * Reads pages until there are `wanted` lines. A page can be empty although older lines match.
+ * @type {(filters: object, wanted: number, until?: string, isStale?: () => boolean) =>
+ *   Promise<{lines: any[], gaps: string[], until?: string}>}
+ */
+async function collect(filters, wanted, until, isStale) {
+  const lines = [],
+    gaps = new Set();
+  do {
+    const limit = Math.min(wanted - lines.length, REQUEST_MAX);
+    const page = await get(`/v1/audit?${queryOf({ ...filters, limit, until, partial: true })}`);
+    lines.push(...page.items);
+    for (const x of page.missing) gaps.add(x.text);
+    until = page.next_until;
+  } while (until && lines.length < wanted && !isStale?.());
+  return { lines, gaps: [...gaps], until };
+}
+
+/** @type {(filters: object) => Promise<void>} */
+async function exportLines(filters) {
+  const { lines, gaps, until } = await collect(filters, EXPORT_MAX);
+  if (until) gaps.push(`it has only the lines from ${clock(until, true)} on`);
+  const name = gaps.length ? "audit-incomplete.jsonl" : "audit.jsonl";
+  saveFile(lines.map((x) => `${JSON.stringify(x)}\n`).join(""), name);
+  if (gaps.length) note(`The export is incomplete: ${gaps.join("; ")}.`);
+}
 
 /** @param {import("./view.js").View} view */
 export function audit(view) {
@@ -69,7 +97,7 @@ export function audit(view) {
     onchange: () => view.set({ since: since.value }),
   });
   const body = h("div", { class: "stack" }),
-    exporter = h("a", { class: "button", download: "audit.jsonl" }, "Export");
+    exporter = button("Export", () => exportLines(filters()).catch(complain));
   const filters = () => ({
     user: view.get("user"),
     text: view.get("find"),
@@ -79,6 +107,7 @@ export function audit(view) {
     since: new Date(view.get("since")).toJSON() || "",
   });
   let lines = [],
+    gaps = [],
     asked = 0;
   view.root.append(
     head(
@@ -99,27 +128,24 @@ export function audit(view) {
   async function read(until) {
     const mine = ++asked;
     try {
-      const query = queryOf({ ...filters(), limit: PAGE, until, partial: true });
-      const page = await get(`/v1/audit?${query}`);
+      const page = await collect(filters(), PAGE, until, () => mine !== asked);
       if (mine !== asked) return;
-      lines = [...(until ? lines : []), ...page.items];
+      lines = [...(until ? lines : []), ...page.lines];
+      gaps = [...new Set([...(until ? gaps : []), ...page.gaps])];
       update(
         body,
-        page.missing.map((m) =>
-          banner("warn", `The log of member ${m.member} was not searched: ${m.error}.`),
-        ),
+        gaps.map((x) => banner("warn", `This list is incomplete: ${x}.`)),
         card(
           "",
           lines.length
             ? table("Audit log", COLUMNS, lines.map(row))
             : empty(
-                `No ${page.next_until ? "recent " : ""}line matches`,
+                "No line matches",
                 "Search for the start of a name, or for words such as approved.",
                 link("See the timeline", "#/timeline", "button"),
               ),
         ),
-        page.next_until &&
-          button("Older lines", () => read(page.next_until), { "data-until": page.next_until }),
+        page.until && button("Older lines", () => read(page.until), { "data-until": page.until }),
       );
     } catch (e) {
       if (mine === asked) update(body, card("", failure(e, "the audit log", read)));
@@ -129,7 +155,6 @@ export function audit(view) {
   view.watch(["find", "user", "since", "previews"], () => {
     user.value = view.get("user");
     if (since.value !== view.get("since")) since.value = view.get("since");
-    exporter.href = `/v1/audit?${queryOf({ ...filters(), limit: EXPORT_MAX, format: "lines" })}`;
     (asked ? soon : read)();
   });
 }

@@ -317,3 +317,10 @@ export function seconds(s) {
 /** For a submit that opens a second dialog: if that is cancelled, the first stays open. */
 export const orStay = async (second) =>
   (await second) ?? Promise.reject(Object.assign(new Error("Cancelled."), { shown: true }));
+
+/** @type {(text: string, name: string) => void} */
+export function saveFile(text, name) {
+  const url = URL.createObjectURL(new Blob([text]));
+  h("a", { href: url, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(url), 1000);
+}

@@ -1,5 +1,5 @@
 // Import and export of files. An import goes through the review.
-import { h, dialog, field, orStay } from "./dom.js";
+import { h, dialog, field, orStay, saveFile } from "./dom.js";
 import { call, documentWithoutSecrets, queryOf, textFrom } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { review, warningOf } from "./publish.js";
@@ -37,9 +37,7 @@ function formatOfFile(name, text) {
 /** @type {(text: string, environment: string, prefix: string, ending: string) => void} */
 function save(text, environment, prefix, ending) {
   const name = [environment, ...prefix.split("/").filter(Boolean)].join("-");
-  const url = URL.createObjectURL(new Blob([text]));
-  h("a", { href: url, download: `${name.replace(/[^\w.-]/g, "_")}.${ending}` }).click();
-  setTimeout(() => URL.revokeObjectURL(url), 1000);
+  saveFile(text, `${name.replace(/[^\w.-]/g, "_")}.${ending}`);
 }
 
 export function exportFile(names, environment, below) {

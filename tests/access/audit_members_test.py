@@ -48,6 +48,9 @@ def test_a_silent_member_and_one_without_a_log_are_named() -> None:
         unlogged.args = []
         unlogged.start().wait_ready()
         wait_until(lambda: "no audit log" in one.cli.run("audit").stderr, 30, "it is named")
+        one.rest.set_config("k", 1)
+        done = unlogged.cli.expect(3, "audit", "k")
+        assert len(done.stdout.splitlines()) == 1 and f"member {unlogged.name} " in done.stderr
         silent.pause()
         stderr = one.cli.expect(3, "audit").stderr
         silent.resume()

@@ -20,7 +20,8 @@ from lib.verbs import Fixture
 # These run until they are interrupted, start servers, or would lock the other tests out.
 NOT_RUN = {"watch", "lock", "elect", "cluster up", "service watch", "service sidecar",
            "service certificate", "sink run", "mirror", "auth enable", "seal seal", "login",
-           "passwd", "user add", "user passwd", "region add", "member add", "sync kubernetes"}
+           "passwd", "user add", "user passwd", "region add", "member add", "sync kubernetes",
+           "cluster restart"}
 LISTEN = "import socket, sys; s = socket.create_server(('127.0.0.1', %d)); sys.stdin.read()"
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 

@@ -160,8 +160,6 @@ class Names(unittest.TestCase):
         params |= set(re.findall(r"^- `--([a-z0-9-]+)", generated("cli"), re.M))
         params |= set(re.findall(r"`--([a-z0-9-]+)`", generated("etcd-flags")))
         params.add("help-all")
-        params |= set(re.findall(r"^  --([a-z-]+)",
-                                 text_of(os.path.join(ROOT, "contrib/rolling-upgrade")), re.M))
         bad = []
         for path in pages():
             if os.path.basename(path) in ("testing.md", "performance.md", "benchmarks.md",

@@ -21,13 +21,13 @@ REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certi
           "mirror", "cluster up", "sync remove", "sync kubernetes", "sync consul"}
 # These need another system. The file named tests their dry run.
 ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backup_test.py",
-             "import etcd": "backup_test.py",
+             "import etcd": "backup_test.py", "cluster restart": "upgrade_test.py",
              **{name: "database_lease_test.py" if "lease" in name else "database_rotation_test.py"
                 for name in NEED_A_DATABASE if not name.endswith(" get")},
              **{"import " + kind: "sources_test.py"
                 for kind in ("postgres", "redis", "consul", "apollo", "nacos")}}
 DESTROY = {"database rotate", "database delete", "database resume", "rotation confirm",
-           "database lease revoke",
+           "database lease revoke", "cluster finalize",
            "del", "compact", "lease revoke", "draft delete", "secret destroy", "secret remove",
            "mesh remove", "mesh revoke", "user delete", "role delete", "service-account delete",
            "service-account key revoke", "service-account key rotate", "approle delete",

@@ -81,6 +81,7 @@ CASES = {
 # appear in another test.
 ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "service watch",
              "service sidecar", "service certificate", "sink run", "mirror", "cluster up",
+             "cluster restart",
              "init", "join", "reset-root", "member confirm-move", "sink verify", *NEED_A_DATABASE,
              "sync remove", "sync kubernetes", "sync consul",
              "snapshot status", "snapshot verify", "snapshot restore", "snapshot list",

@@ -455,9 +455,9 @@ class Recipes(unittest.TestCase):
             bash(host, "etcdctl get moved | grep yes; " + link)
 
     def repairs(self) -> None:
-        write(self.one, "contrib/rolling-upgrade", pathlib.Path(
-            ROOT, "contrib/rolling-upgrade").read_text(encoding="utf-8"), 0o700)
-        self.follow("operate/clusters", "rolling-upgrade", {"\n": " --dry-run"})
+        for page in "operate/clusters", "operate/upgrading":
+            self.follow(page, "cluster restart", {" -- ": " --dry-run -- "})
+        self.follow("operate/upgrading", "cluster finalize")
         revision = json.loads(bash(self.one, "confman status --json"))["revision"]
         bash(self.one, "confman del confman/seal --force")
         self.follow("runbooks/sealed", "root-key", {"41": str(revision)})

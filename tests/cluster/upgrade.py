@@ -1,8 +1,8 @@
-"""A cluster under load is upgraded by contrib/rolling-upgrade: upgrade.py [--seed N].
+"""A cluster under load is upgraded by `confman cluster restart`: upgrade.py [--seed N].
 
 Three builds of this tree: old speaks the version of the peer protocol before the newest, both that
 and the newest, new the newest alone.
-First old is to become new at once: the first member that has it is refused, the script stops, the
+First old is to become new at once: the first member that has it is refused, the command stops, the
 others go on. Then old becomes both, and both becomes new. What requests may meet: as in rolling.py.
 The level stays where it was while one member is old, and rises with the last: then old is let in no
 more.
@@ -30,7 +30,6 @@ REFUSED_WAIT_SECONDS = 4    # that a member which cannot become ready is waited 
 with open(os.path.join(ROOT, "src/link/peer/peer.h"), encoding="ascii") as f:
     NEWEST = int(re.search(r"define PEER_VERSION (\d+)", f.read()).group(1))
 SPEAKS = {"old": (NEWEST - 1, NEWEST - 1), "both": (NEWEST - 1, NEWEST), "new": (NEWEST, NEWEST)}
-SCRIPT = os.path.join(ROOT, "contrib", "rolling-upgrade")
 
 
 def build(name):
@@ -59,7 +58,7 @@ class Keeper:
                 try:
                     keeper.restart(*self.path.strip("/").split("/"))
                     self.send_response(200)
-                except Exception as e:      # the script has to hear of it, whatever it was
+                except Exception as e:      # the command has to hear of it, whatever it was
                     keeper.faults.append("restart %s: %s" % (self.path, e))
                     self.send_response(500)
                 self.end_headers()
@@ -85,12 +84,12 @@ class Keeper:
         self.runs[m.number] = name
         m.start()
 
-    def script(self, to, *options):
+    def roll(self, to, *options):
         """Upgrades all to a build; (exit status, what was printed)."""
         self.now = to
         url = "http://127.0.0.1:%d/{name}/{id}/{client}" % self.server.server_port
-        done = subprocess.run([SCRIPT, "--endpoints", self.cluster.endpoints, "--restart",
-                               "curl -sSf " + url, "--confman", self.builds["old"], *options],
+        done = subprocess.run([self.builds["both"], "cluster", "restart", "--no-way-back", *options,
+                               "--endpoint", self.cluster.endpoints, "--", "curl", "-sSf", url],
                               capture_output=True, text=True, timeout=300, check=False)
         output = done.stdout + done.stderr
         print("".join("    %s\n" % line for line in output.splitlines()), end="")
@@ -133,9 +132,9 @@ def expect(keeper, condition, what):
 def too_far(keeper):
     """old to new at once: (when it began and ended, whose requests may have waited in vain)."""
     began = time.monotonic_ns() // 1000
-    status, output = keeper.script("new", "--wait", str(REFUSED_WAIT_SECONDS))
-    expect(keeper, status == 1 and "stopped: " in output and "Restarted until now: none" in output,
-           "the script stops when the first is not ready again")
+    status, output = keeper.roll("new", "--wait", str(REFUSED_WAIT_SECONDS))
+    expect(keeper, status == 1 and "stopped: " in output and "--skip" not in output,
+           "the command stops when the first is not ready again")
     expect(keeper, len(keeper.restarts) == 1 and not keeper.restarts[0][1],
            "it has restarted one follower: %s" % keeper.restarts)
     m = keeper.cluster.members[keeper.restarts[0][0]]
@@ -145,9 +144,9 @@ def too_far(keeper):
     expect(keeper, refusal % (old, old, new, new, "caller") in log_of(m) and
            all(refusal % (new, new, old, old, "called one") in log_of(o) for o in others),
            "all say why they refuse each other, and what to do")
-    status, output = keeper.script("both", "--dry-run")
+    status, output = keeper.roll("both", "--dry-run")
     expect(keeper, status == 1 and "not ready: no leader" in output and len(keeper.restarts) == 1,
-           "the script does not begin when a member is not ready")
+           "the command does not begin when a member is not ready")
     before = others[0].revision()
     wait_until(lambda: others[0].revision() > before + 20, 10, "the others go on")
     keeper.start_as(m, "old")
@@ -158,9 +157,9 @@ def too_far(keeper):
 def upgrade(keeper, to):
     led = keeper.cluster.leader()
     before = len(keeper.restarts)
-    status, _ = keeper.script(to)
+    status, _ = keeper.roll(to)
     done = keeper.restarts[before:]
-    expect(keeper, status == 0, "the script goes to its end")
+    expect(keeper, status == 0, "the command goes to its end")
     expect(keeper, sorted(n for n, _, _ in done) == sorted(keeper.cluster.members) and
            done[-1][0] == led.number and not any(leads for _, leads, _ in done),
            "each once, the leader last, after it led no more: %s" % done)
@@ -186,10 +185,10 @@ def too_late(keeper):
 
 def run(keeper):
     cluster = keeper.cluster
-    status, output = keeper.script("both", "--dry-run", "--skip", cluster.leader().name)
+    status, output = keeper.roll("both", "--dry-run", "--skip", cluster.leader().name)
     expect(keeper, status == 0 and not keeper.restarts and output.count("curl") == 2 and
            "leadership" not in output, "a dry run without the leader names two")
-    status, output = keeper.script("both", "--skip", "nobody")
+    status, output = keeper.roll("both", "--skip", "nobody")
     expect(keeper, status == 2 and not keeper.restarts, "one who is no member cannot be skipped")
     waits = too_far(keeper)
     upgrade(keeper, "both")

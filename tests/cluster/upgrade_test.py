@@ -1,83 +1,142 @@
-"""The script contrib/rolling-upgrade."""
-import os
+"""`confman cluster restart` and `finalize`. tests/compat runs them on the last release."""
+import json
 import re
-import subprocess
-import unittest
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 
-from lib.cluster import Cluster
-from lib.node import ROOT, confman_bin
+from lib.cluster import Cluster, Member
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.restart import COMMAND, drive
 
-SCRIPT = os.path.join(ROOT, "contrib", "rolling-upgrade")
+pytestmark = pytest.mark.cluster
+KEY = "confman/transit-count/cluster-version"
+HOLD = ["--hold-level", "32"]
+PATIENT = ["--timeout", "60s"]
 
 
-@pytest.mark.cluster
+def restart_all(cluster: Cluster, *options: str, on_line: Callable[[str], Any] = lambda line: None,
+                fail_at: int = -1) -> tuple[int, str, list[Member]]:
+    """Only the first member's address is given."""
+    restarted: list[Member] = []
+
+    def restart(name: str) -> int:
+        member = next(m for m in cluster.members.values() if m.name == name)
+        if len(restarted) == fail_at:
+            return 7
+        member.stop()
+        member.start()
+        restarted.append(member)
+        return 0
+    return *drive([confman_bin(), "cluster", "restart", "--endpoint", cluster.members[1].endpoint,
+                   *PATIENT, *options, "--", *COMMAND], restart, on_line), restarted
+
+
+def holds(member: Node, *login: str) -> bool:
+    return int(member.cli.run("get", KEY, "--count-only", *login, *PATIENT).stdout) > 0
+
+
+@confman_only
 @pytest.mark.check
-class ScriptTest(unittest.TestCase):
-    """contrib/rolling-upgrade restarts three members that ask for a login."""
+def test_members_restart_one_at_a_time_and_a_failure_can_be_resumed() -> None:
+    with Cluster(3, args=["--bcrypt-cost", "4"]) as cluster:
+        one = cluster.members[1]
+        for line in ("user add root:pw", "user add ann:pw", "user grant-role root root",
+                     "auth enable"):
+            one.cli.must(*line.split(), *PATIENT)
+        root = ("--user", "root:pw")
+        status, printed, restarted = restart_all(cluster, "--user", "ann:pw")
+        assert (status, restarted) == (1, []) and "the role root" in printed
+        status, printed, restarted = restart_all(cluster, *root, "--dry-run")
+        assert (status, restarted, printed.count(": sh -c")) == (0, [], 3)
+        assert printed.index("hands the leadership") < printed.rindex(": sh -c")
 
-    def test_missing_program_stops_it_before_any_restart(self):
-        cluster = self.enterContext(Cluster(3, "confman"))
-        folder = cluster.members[1].folder
-        restarted = os.path.join(folder, "restarted")
-        for program in (os.path.join(folder, "missing"), cluster.members[1].log_path):
-            done = subprocess.run(
-                [SCRIPT, "--confman", program, "--endpoints", cluster.endpoints,
-                 "--restart", "touch %s; false" % restarted],
-                capture_output=True, text=True, check=False)
-            self.assertIn('cannot run "%s"' % program, done.stderr)
-            self.assertEqual((done.returncode, os.path.exists(restarted)), (2, False))
+        status, printed, first = restart_all(cluster, *root, fail_at=1)
+        assert status == 1 and "status 7" in printed and f"--skip {first[0].name}." in printed
+        assert not holds(one, *root)
+        status, printed, rest = restart_all(cluster, *root, "--skip", first[0].name)
+        assert status == 0, printed
+        assert sorted(m.number for m in first + rest) == [1, 2, 3]
+        assert not holds(one, *root)
 
-    def test_waits_until_the_restarted_member_is_unsealed(self):
-        cluster = self.enterContext(Cluster(1, "confman"))
+        cluster.members[3].kill()
+        status, printed, restarted = restart_all(cluster, *root)
+        assert status and not restarted
+
+
+@confman_only
+def test_what_is_refused_before_any_restart() -> None:
+    def refusal(status: int, *words: str) -> str:
+        return node.cli.expect(status, "cluster", "restart", *PATIENT, *words).stderr
+    with Node(args=["--name", "a;b$(c)"]) as node:
+        assert "--allow-downtime" in refusal(1, "--", "true")
+        assert "{name} of member" in refusal(2, "--allow-downtime", "--", "ssh", "{name}")
+        assert '"nobody"' in refusal(2, "--skip", "nobody", "--", "true")
+        printed = node.cli.must("cluster", "restart", "--allow-downtime", "--dry-run", "--",
+                                "x", "{host}/{client}", "{other}")
+        assert f"x 127.0.0.1/{node.endpoint} {{other}}\n" in printed
+        unproven = ("--allow-downtime", "--wait", "0", "--", "true")
+        assert "same process" in refusal(1, "--no-way-back", *unproven) and not holds(node)
+        assert "is held at 33" in refusal(1, *unproven) and holds(node)
+        assert "rolling restart" in node.cli.run("doctor").stdout
+        assert "33 already" in node.cli.must("cluster", "finalize", *PATIENT) and not holds(node)
+
+
+@confman_only
+@pytest.mark.check
+def test_it_waits_until_the_member_is_unsealed() -> None:
+    with Cluster(1) as cluster:
         member = cluster.members[1]
+        shares = re.findall(r"share \d +(\w+)", member.cli.must(
+            "seal", "init", "--shares", "2", "--threshold", "2", *PATIENT))
 
-        def seal(*words, share=None):
-            return subprocess.check_output(
-                [confman_bin(), "seal", *words, "--endpoint", member.endpoint, "--timeout", "60s"],
-                input=share, text=True)
+        def unseal(line: str) -> None:
+            for share in shares * line.startswith("waiting until n1 is unsealed"):
+                member.cli.must("seal", "unseal", "--share-file", "-", *PATIENT, stdin=share)
+        status, printed, _ = restart_all(cluster, "--allow-downtime", on_line=unseal)
+        assert (status, member.metrics()["confman_sealed"], holds(member)) == (0, 0, False), printed
+        member.cli.must("seal", "seal", "--yes")
+        status, printed, restarted = restart_all(cluster, "--allow-downtime")
+        assert (status, restarted) == (1, []) and "is sealed" in printed
 
-        shares = re.findall(r"share \d +(\w+)", seal("init", "--shares", "2", "--threshold", "2"))
-        with subprocess.Popen([SCRIPT, "--endpoints", member.endpoint, "--restart", "echo restart"],
-                              text=True, stdout=subprocess.PIPE) as script:
-            for line in script.stdout:
-                if line == "restart\n":
-                    member.stop()
-                    member.start()
-                elif line.startswith("waiting until n1 is unsealed"):
-                    for share in shares:
-                        seal("unseal", "--share-file", "-", share=share)
-        self.assertEqual((script.returncode, member.metrics()["confman_sealed"]), (0, 0))
 
-    def test_a_member_that_is_already_sealed_stops_it(self) -> None:
-        cluster = self.enterContext(Cluster(1, "confman"))
-        member = cluster.members[1]
-        for words in ["init", "--shares", "2", "--threshold", "2"], ["seal", "--yes"]:
-            member.cli.must("seal", *words)
-        done = subprocess.run([SCRIPT, "--endpoints", member.endpoint, "--restart", "false"],
-                              capture_output=True, text=True, check=False)
-        self.assertEqual(done.returncode, 1)
-        self.assertRegex(done.stderr, "is sealed(.|\n)*Nothing was restarted")
+@confman_only
+def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
+    with Cluster(3, args=HOLD) as cluster:
+        one, _, three = members = list(cluster.members.values())
+        one.cli.must("put", KEY, "hold 32", *PATIENT)
+        for member in members:
+            member.stop()
+            member.args = []
+        cluster.start()
+        one.cli.must("put", "after", "the restart", *PATIENT)
+        assert one.rest.get("cluster")["level"] == 32
+        assert one.metrics()["confman_level_held"] == 1
+        status = json.loads(one.cli.must("status", "--json", *PATIENT))
+        assert status["held_version"] == 32
+        for verb in "status", "doctor":
+            assert "confman cluster finalize" in one.cli.run(verb, *PATIENT).stdout
+        assert re.search(r"n1 .* release=0\.\d", one.cli.must("status", *PATIENT))
+        one.cli.must("project", "create", "shop", *PATIENT)
+        refused = one.cli.run("environment", "add", "qa", "--project", "shop", *PATIENT)
+        assert refused.returncode and "confman cluster finalize" in refused.stderr
 
-    def test_with_authentication(self):
-        cluster = self.enterContext(Cluster(3, "confman"))
-        cluster.etcdctl("user", "add", "root:a $b\"c")
-        cluster.etcdctl("user", "grant-role", "root", "root")
-        cluster.etcdctl("auth", "enable")
-        path = os.path.join(cluster.members[1].folder, "password")
-        with open(path, "wb") as f:
-            f.write(b"a $b\"c\r\n")
-        command = [SCRIPT, "--confman", confman_bin(),
-                   "--endpoints", cluster.endpoints, "--restart", "echo restart {name}"]
-        refused = subprocess.run(command, capture_output=True, text=True, check=False)
-        self.assertIn("give --user", refused.stderr)
-        restarted = []
-        with subprocess.Popen(command + ["--user", "root", "--password-file", path], text=True,
-                              stdout=subprocess.PIPE) as script:
-            for line in script.stdout:
-                if line.startswith("restart n"):
-                    restarted.append(int(line[-2]))
-                    cluster.members[restarted[-1]].stop()
-                    cluster.members[restarted[-1]].start()
-        self.assertEqual((script.returncode, sorted(restarted)), (0, [1, 2, 3]))
+        three.kill()
+        wait_until(lambda: "member n3 cannot be reached" in one.cli.run(
+            "cluster", "finalize", "--dry-run").stderr, 60, "the obstacle is named")
+        assert one.cli.run("cluster", "finalize", *PATIENT).returncode
+        three.start().wait_ready()
+        wait_until(lambda: not one.cli.run("cluster", "finalize", "--dry-run").returncode, 60,
+                   "nothing is in the way")
+        assert one.rest.get("cluster")["level"] == 32
+        assert "is now 33" in one.cli.must("cluster", "finalize", *PATIENT)
+        assert one.rest.get("cluster")["level"] == 33
+        assert one.metrics()["confman_level_held"] == 0
+
+
+@confman_only
+def test_finalize_needs_no_restart_to_end_hold_level() -> None:
+    with Node(args=HOLD) as node:
+        assert node.rest.post("cluster/finalize", None) == {"level": 33, "raised": True}
+        wait_until(lambda: node.rest.get("cluster")["migrated"], 60, "the migration has ended")

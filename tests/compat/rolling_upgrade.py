@@ -1,16 +1,23 @@
 """Servers of the last release are replaced by today's, one at a time, under load. No acknowledged
 write may be lost, and no client refused. pytest -s shows the counts."""
+import os
+import pathlib
+import shlex
 from collections.abc import Iterator
+from unittest import mock
 
 import pytest
 
 from compat.upgrade_clients import clients
 from compat.upgrade_cluster import Production, as_release
 from compat.upgrade_load import Client, Load, accepted
-from lib.node import wait_until
+from lib import manual
+from lib.node import confman_bin, wait_until
 from lib.regions import Federation, eventually
 from lib.release import LAST, TABLE
+from lib.restart import drive
 
+KEY = "confman/transit-count/cluster-version"
 HOLD = ("--hold-level", str(LAST.level))
 
 
@@ -82,6 +89,59 @@ def test_members_go_back_while_the_version_is_held(production):
                 member.restart()
         await_service(production, load)
     load.check(f"three members, {LAST.name} to {TABLE[-1].name} and back")
+    check_the_sink(production, load)
+
+
+class Operator:
+    """Types the manual's commands. The test stands in for ssh, and installs the release."""
+
+    def __init__(self, cluster: Production) -> None:
+        self.cluster, self.commands, self.binary = cluster, 0, confman_bin()
+        self.folder = pathlib.Path(cluster.site.folder, "bin")
+        self.folder.mkdir()
+        (self.folder / "ssh").write_text('#!/bin/sh\necho "restart $1"; read status\n')
+        (self.folder / "ssh").chmod(0o700)
+
+    def type(self, word: str, binary: str = "", *login: str) -> tuple[int, str]:
+        def restart(name: str) -> None:
+            with mock.patch.dict(os.environ, CONFMAN_BIN=binary):
+                next(m for m in self.cluster.members if m.name == name).restart()
+        [line] = [text for page, text in manual.recipes()
+                  if page == "operate/upgrading.md" and word in text]
+        machine = self.cluster.members[0].machine
+        env = machine.env() | {"PATH": f"{self.folder}:{os.environ['PATH']}"}
+        self.commands += 1
+        return drive([self.binary, *login, *shlex.split(line)[1:]], restart, env=env)
+
+
+def test_the_manual_upgrades_goes_back_and_finalizes(production):
+    def expect(level: int, release: str, held: bool) -> None:
+        await_service(production, load)
+        assert versions(production) == {level}
+        report = production.read(production.members[0], "doctor")
+        assert {m.get("release", release)[:3] for m in report["members"]} == {release}
+        assert ("held_version" in report) == held
+
+    def succeed(word: str, binary: str = "", *login: str) -> None:
+        status, printed = operator.type(word, binary, *login)
+        assert status == 0, printed
+    operator, new, first = Operator(production), TABLE[-1], production.members[0].machine
+    password = ("--user", "root", "--password-file", production.site.password_file)
+    with Load(clients(production)) as load:
+        succeed("cluster restart", operator.binary, *password)
+        expect(LAST.level, new.name, True)
+        # Each member forgets this login when it restarts.
+        first.root("login", "--user", "root")
+        succeed("cluster restart", LAST.binary())
+        expect(LAST.level, LAST.name, False)
+        assert "no key found" in first.run("get", KEY, *password, status=1).stderr
+        succeed("cluster restart", operator.binary, *password)
+        expect(LAST.level, new.name, True)
+        succeed("cluster finalize", "", *password)
+        wait_until(lambda: all(production.read(m, "cluster").get("migrated")
+                               for m in production.members), 60, "the cluster is migrated")
+        expect(new.level, new.name, False)
+    load.check(f"{operator.commands} commands: up, back, up, finalize")
     check_the_sink(production, load)
 
 

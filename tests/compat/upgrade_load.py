@@ -5,6 +5,7 @@ import http.client
 import itertools
 import subprocess
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -40,6 +41,7 @@ class Client(threading.Thread):
         super().__init__(name=name)
         self.servers, self.request, self.stored = servers, request, stored
         self.acknowledged: list[int] = []
+        self.times: list[float] = []    # of the acknowledgements
         self.retryable: collections.Counter = collections.Counter()
         self.refusals: list[str] = []
         self.stopping = threading.Event()
@@ -51,6 +53,7 @@ class Client(threading.Thread):
             try:
                 self.request(server, n)
                 self.acknowledged.append(n)
+                self.times.append(time.monotonic())
             except Exception as error:
                 if cause := self.retryable_cause(error):
                     self.retryable[cause] += 1
@@ -73,6 +76,10 @@ class Client(threading.Thread):
         """Each write is looked for at another server than the one that took it."""
         return [f"{self.name}: write {n} is lost" for n in self.acknowledged
                 if self.stored and not self.stored(self.servers[(n + 1) % len(self.servers)], n)]
+
+
+def longest_gap(times: list[float]) -> float:
+    return max((b - a for a, b in itertools.pairwise(times)), default=0)
 
 
 class Load(contextlib.ExitStack):
@@ -105,6 +112,10 @@ class Load(contextlib.ExitStack):
             faults += missing[:5] + c.refusals[:5]
             causes += c.retryable
         print("| retryable:", ", ".join(f"{n} {cause}" for cause, n in causes.most_common()))
+        writers = [c for c in self.clients if c.stored]
+        print(f"| {sum(len(c.times) for c in writers)} writes; the longest gap was "
+              f"{longest_gap(sorted(t for c in writers for t in c.times)):.2f} s, and for one "
+              f"client {max(longest_gap(c.times) for c in writers):.2f} s")
         assert not faults, "\n".join(faults)
 
 

@@ -73,6 +73,7 @@ settings set history-keep=50
 settings history
 settings unset history-keep
 settings check server.yaml
+cluster finalize
 issuer add other other --keys-file jwks.json
 issuer list
 issuer remove k8s

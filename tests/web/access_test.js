@@ -18,7 +18,7 @@ module.exports = {
     await page.getByRole("searchbox").fill("config audited/o");
     await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
     await becomes(() => lines.count(), 1);
-    const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Export", "link")]);
+    const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Export")]);
     assert.deepStrictEqual(JSON.parse(fs.readFileSync(await file.path(), "utf8")).put, [
       "confman/config/default/audited/one",
     ]);

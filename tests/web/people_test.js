@@ -42,6 +42,15 @@ module.exports = {
     const tabs = eve.locator(".project-tabs");
     await tabs.getByRole("link", { name: "Audit" }).click();
     await eve.see("auditor@books");
+    // The test's server has one member, so its answer gets a gap on the way.
+    await eve.route("**/v1/audit?*", async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, missing: [{ text: "region <b>us</b> is down" }] } });
+    });
+    await eve.hit("Refresh");
+    await eve.see("This list is incomplete: region <b>us</b> is down.");
+    const [file] = await Promise.all([eve.waitForEvent("download"), eve.hit("Export")]);
+    assert.strictEqual(file.suggestedFilename(), "audit-incomplete.jsonl");
     assert.strictEqual(await tabs.getByRole("link", { name: "Secrets" }).count(), 0);
   }),
 

@@ -1,0 +1,73 @@
+"""A search of the audit log covers all kept files, or says what it could not search."""
+import datetime
+import json
+import pathlib
+from collections.abc import Iterator
+
+import pytest
+
+from lib.node import Node, target
+
+pytestmark = pytest.mark.skipif(target() != "confman", reason="only confman has an audit log")
+PER_FILE = 1500
+START = datetime.datetime(2020, 1, 1)
+
+
+def record(n: int) -> str:
+    time = (START + datetime.timedelta(seconds=n)).isoformat(timespec="milliseconds") + "Z"
+    return json.dumps({"time": time, "object": f"old/{n}", "summary": "x" * 500}) + "\n"
+
+
+@pytest.fixture
+def node(tmp_path: pathlib.Path) -> Iterator[Node]:
+    """It keeps three rotated files, and has them."""
+    for i in range(3):
+        (tmp_path / f"audit.{3 - i}").write_text(
+            "".join(map(record, range(i * PER_FILE, (i + 1) * PER_FILE))))
+    with Node(args=["--audit-log", str(tmp_path / "audit"), "--audit-log-files", "3"]) as server:
+        yield server
+
+
+def found(node: Node, status: int, *words: str) -> tuple[list[int], str]:
+    done = node.cli.expect(status, "audit", *words)
+    return [int(json.loads(line)["object"][4:]) for line in done.stdout.splitlines()], done.stderr
+
+
+def test_the_command_reads_all_pages(node: Node) -> None:
+    newest_first = list(range(3 * PER_FILE))[::-1]
+    assert found(node, 0, "old/") == (newest_first, "")
+    assert found(node, 0, "old/0") == ([0], "")
+    numbers, warning = found(node, 0, "old/", "--limit", "1001")
+    assert numbers == newest_first[:1001] and "--limit" in warning
+    assert "x-confman-next-until" in node.rest.ask("GET", "audit?format=lines").headers
+
+
+def test_a_time_before_the_kept_files_is_named(node: Node, tmp_path: pathlib.Path) -> None:
+    before = "2019-01-01T00:00:00Z"
+    for option, numbers in ("--since", [0]), ("--until", []):
+        result = found(node, 3, "old/0", option, before)
+        assert result[0] == numbers and "kept files begin at 2020-01-01T00:00:00" in result[1]
+    assert "begin at" in node.rest.expect(503, "GET", "audit?prefix=no&since=" + before).text
+    assert found(node, 0, "old/0", "--since", "2020-01-01T00:00:01Z") == ([], "")
+    (tmp_path / "audit.3").unlink()     # No rotation has deleted a file yet.
+    assert found(node, 0, "old/0", "--since", before) == ([], "")
+
+
+def test_a_file_that_cannot_be_searched_is_named(node: Node, tmp_path: pathlib.Path) -> None:
+    def gap() -> str:
+        numbers, error = found(node, 3, "old/0")
+        assert numbers == [0]
+        return error
+    middle = tmp_path / "audit.2"
+    middle.write_text("x" * 1000000)
+    assert "audit.2 is damaged" in gap()
+    middle.rename(tmp_path / "audit.2.gz")
+    assert "audit.2 is compressed" in gap()
+    (tmp_path / "audit.2.gz").unlink()
+    assert "followed audit.3 is missing" in gap()
+    middle.mkdir()
+    assert "audit.2 cannot be read" in gap()
+    middle.rmdir()
+    middle.touch()
+    (tmp_path / "audit.4").write_text(record(-1))     # More files were kept in the past.
+    assert found(node, 0, "old/-") == ([-1], "")
