@@ -119,7 +119,7 @@ def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
             assert "confman cluster finalize" in one.cli.run(verb, *PATIENT).stdout
         assert re.search(r"n1 .* release=0\.\d", one.cli.must("status", *PATIENT))
         one.cli.must("project", "create", "shop", *PATIENT)
-        refused = one.cli.run("environment", "add", "qa", "--project", "shop", *PATIENT)
+        refused = one.cli.run("environment", "add", "qa", "--parent", "dev", "--project", "shop")
         assert refused.returncode and "confman cluster finalize" in refused.stderr
 
         three.kill()

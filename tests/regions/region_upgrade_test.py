@@ -159,3 +159,14 @@ def test_an_upgraded_empty_cluster_can_become_a_region(home_is_new):
         eventually(lambda: us.ask("GET", "config/k").status == 200)
         assert us.get("cluster")["migrated"]
         assert "entries repaired: 0" in eu.cli("region", "repair", "us")
+
+
+def test_the_home_is_finalized_last() -> None:
+    with Federation(["--hold-level", "32"], eu=1, us=1) as federation:
+        eu, us = federation.join()
+        refused = eu.ask("POST", "cluster/finalize")
+        assert refused.status == 409 and "region us is not" in refused.json["detail"]
+        assert eu.get("cluster")["level"] == 32
+        for region in us, eu:
+            assert region.do("POST", "cluster/finalize").json["level"] == 33
+        eventually(lambda: us.get("cluster")["migrated"], "the migration has arrived")

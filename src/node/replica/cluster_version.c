@@ -54,15 +54,15 @@ static unsigned local_max_version(const struct node *n)
     return held && held < MACHINE_LEVEL && order != ORDER_RAISE ? (unsigned)held : MACHINE_LEVEL;
 }
 
-bool replica_has_newest_version(const struct node *n)
+bool replica_is_newest_version(uint64_t version)
 {
-    return n->machine.level >= MACHINE_LEVEL;
+    return version >= MACHINE_LEVEL;
 }
 
 bool replica_version_is_held(const struct node *n)
 {
     return stored_order(n) == ORDER_HOLD ||
-           (!replica_has_newest_version(n) && local_max_version(n) < MACHINE_LEVEL);
+           (!replica_is_newest_version(n->machine.level) && local_max_version(n) < MACHINE_LEVEL);
 }
 
 static unsigned version_of(const struct node *n, uint64_t id)
@@ -156,7 +156,7 @@ void cluster_version_try_raise(struct node *n)
     r.level = to_floor ? MACHINE_LEVEL_FLOOR : (uint8_t)common_version(n);
     if (r.level <= n->machine.level) {
         /* Any write may end the hold. */
-        n->state.replica->level_news = !replica_has_newest_version(n);
+        n->state.replica->level_news = !replica_is_newest_version(n->machine.level);
         return;
     }
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)

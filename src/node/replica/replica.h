@@ -203,7 +203,7 @@ uint64_t replica_last_index_at_startup(const struct node *n);
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the operator keeps the cluster version from rising, in the store or at this member. */
 bool replica_version_is_held(const struct node *n);
-bool replica_has_newest_version(const struct node *n); /* the newest that this release knows */
+bool replica_is_newest_version(uint64_t version); /* the newest that this release knows */
 /* Says which members keep the cluster version from rising, and why. Returns "" if none does. */
 const char *replica_name_version_obstacles(const struct node *n, struct arena *arena);
 /* True while a new server without peers writes its first version, which takes one disk sync. */

@@ -20,8 +20,11 @@ static void on_search_done(void *context, const struct audit_found *found)
 static bool audits_project(struct call *call)
 {
     const struct machine *m = &call->node->machine;
-    return call->caller.who && project_may_audit(m->kv, m->auth, principal_name(call->caller.who),
-                                                 call->rest->audit->project, &call->arena);
+    /* A caller from another region, like one with a certificate, is the connection's user. */
+    struct span user =
+        call->caller.who ? principal_name(call->caller.who) : login_connection_user(call);
+    return user.len &&
+           project_may_audit(m->kv, m->auth, user, call->rest->audit->project, &call->arena);
 }
 
 void audit_log_run_search(struct call *call, const struct reply *reply,

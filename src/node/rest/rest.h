@@ -18,7 +18,6 @@ void shares_handle_rest(struct call *call);
 void own_environments_handle_rest(struct call *call);
 void apply_handle_rest(struct call *call);
 void directories_handle_rest(struct call *call);
-void finalize_handle_rest(struct call *call); /* ends an upgrade */
 
 /* Builds a transaction from call->rest->change and the current state, and commits it. If the state
  * changes before the commit, retries a limited number of times. */

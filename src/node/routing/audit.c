@@ -95,11 +95,11 @@ static void ask_next(struct routing_call_state *x)
         s->results[s->n_asked] = read_answer(x, s->names[s->n_asked]);
     if (++s->n_asked < s->n) {
         struct span region = s->names[s->n_asked];
-        forward_step(call, region, "GET",
-                     arena_format(&call->arena,
-                                  "/v1/audit?%.*s%sformat=json&partial=true&region=%.*s",
-                                  SPAN_ARG(q->raw), q->raw.len ? "&" : "", SPAN_ARG(region)),
-                     SPAN_NONE, ask_next);
+        forward_get(call, region,
+                    arena_format(&call->arena,
+                                 "/v1/audit?%.*s%sformat=json&partial=true&region=%.*s",
+                                 SPAN_ARG(q->raw), q->raw.len ? "&" : "", SPAN_ARG(region)),
+                    ask_next);
         return;
     }
     struct audit_found all = audit_merge(s->results, s->n, q->limit, &call->arena);

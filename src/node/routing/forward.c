@@ -283,8 +283,9 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
     forward_http_request_to_target_region(routing, &r, proven_user(call, &who), timeout_ms);
 }
 
-void forward_step(struct call *call, struct span region, const char *method, const char *target,
-                  struct span body, void (*answered)(struct routing_call_state *routing))
+static void send_step(struct call *call, struct span region, const char *method, const char *target,
+                      struct span body, int64_t wait_ms,
+                      void (*answered)(struct routing_call_state *routing))
 {
     struct routing_call_state *x = routing_get_call_state(call);
     struct request who = { .type = REQUEST_TXN };
@@ -308,8 +309,19 @@ void forward_step(struct call *call, struct span region, const char *method, con
     x->target =
         span_equal(region, regions_local_name(call->node->machine.regions)) ? SPAN_NONE : region;
     x->answered = answered;
-    int64_t wait_ms = call->rest->route == ROUTE_AUDIT ? 0 : call->rest->regions->wait_ms;
     forward_http_request_to_target_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
+}
+
+void forward_step(struct call *call, struct span region, const char *method, const char *target,
+                  struct span body, void (*answered)(struct routing_call_state *routing))
+{
+    send_step(call, region, method, target, body, call->rest->regions->wait_ms, answered);
+}
+
+void forward_get(struct call *call, struct span region, const char *target,
+                 void (*answered)(struct routing_call_state *routing))
+{
+    send_step(call, region, "GET", target, SPAN_NONE, 0, answered);
 }
 
 bool forward_step_succeeded(const struct routing_call_state *routing)

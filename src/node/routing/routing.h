@@ -7,7 +7,8 @@
 #include "node/call/call.h"
 
 extern const struct subsystem federation_subsystem;
-void regions_handle_rest(struct call *call); /* /v1/regions and /v1/conflicts */
+void regions_handle_rest(struct call *call);  /* /v1/regions and /v1/conflicts */
+void finalize_handle_rest(struct call *call); /* ends an upgrade */
 struct audit_found;
 /* Adds the other regions' records to this one's, and answers the call. `found` is NULL if the query
  * asks only for another region. */

@@ -279,6 +279,9 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
  * and a query. The step runs on this member if `region` is empty or this region's name. */
 void forward_step(struct call *call, struct span region, const char *method, const char *target,
                   struct span body, void (*answered)(struct routing_call_state *routing));
+/* Like forward_step, for a read on behalf of a route that is not one of the regions' own. */
+void forward_get(struct call *call, struct span region, const char *target,
+                 void (*answered)(struct routing_call_state *routing));
 bool forward_step_succeeded(const struct routing_call_state *routing);
 /* Calls `then` after a moment, for a step that polls. */
 void forward_pause(struct routing_call_state *routing,

@@ -12,7 +12,7 @@
 #include "core/config/restore/secret_draft.h"
 
 #define OLD_LIMITS_MESSAGE                                                                         \
-    "until all members are upgraded, a draft can have 10,000 changes, of 4 MiB in total"
+    "until `confman cluster finalize`, a draft can have 10,000 changes, of 4 MiB in total"
 
 /* ---- keys ---- */
 

@@ -256,7 +256,8 @@ static void check_rollout(struct change_set *c, bool follows, const struct kv *k
                           struct arena *arena)
 {
     if (!draft_has_release_0_5(c))
-        draft_add_error(c, ERR_LEVEL, "a rollout can be scheduled once all members are upgraded");
+        draft_add_error(c, ERR_LEVEL,
+                        "a rollout can be scheduled after `confman cluster finalize`");
     if (c->consent->now)
         draft_add_error(c, ERR_BAD_REQUEST, "now=true skips a rollout, so it excludes /rollout");
     require_one_txn(c, kv, arena);
@@ -276,8 +277,8 @@ static void check_neighbors(struct change_set *c, const struct draft *d,
     else if (others->n_earlier + others->n_later && !draft_has_release_0_5(c))
         draft_add_error(
             c, ERR_LEVEL,
-            "another draft is scheduled to change the same key, which is possible once all "
-            "members are upgraded");
+            "another draft is scheduled to change the same key, which is possible after "
+            "`confman cluster finalize`");
     else if (d->restores && !others->n_earlier && changes_nothing(c, kv))
         draft_add_error(c, ERR_DRAFT_STATE,
                         "it would change nothing at that time: schedule it after the draft that it "
@@ -295,7 +296,7 @@ void draft_schedule(struct change_set *c, struct draft *d, const struct kv *kv, 
         draft_add_error(
             c, ERR_LEVEL,
             "a draft of more than 120 changes, or 60 with a change_log, can be scheduled "
-            "once all members are upgraded");
+            "after `confman cluster finalize`");
     if (!c->n_faults) {
         struct draft_neighbors others = draft_find_neighbors(c, d, c->draft->at_ms, kv, arena);
         const char *harm = draft_explain_harm_of_move(c, d, c->draft->at_ms, kv, arena);

@@ -443,7 +443,7 @@ static void merge(struct change_planner *p)
     if (validates && is_written(c) && !c->in_parts && !has_large_command(c))
         fail(p, ERR_LEVEL,
              "more than 120 changes, 60 with a change_log, or 20 schemas can be one revision only "
-             "when all members are upgraded: finish the upgrade, or use parts=true");
+             "after `confman cluster finalize`; until then, use parts=true");
     if (validates && !w->groups.n)
         add_groups(p);
     if (w->groups.n)

@@ -1,14 +1,19 @@
 /* POST /v1/cluster/finalize: ends an upgrade. It tells the leader to raise the cluster version, and
- * answers once that has happened. */
+ * answers once that has happened.
+ *
+ * The home region goes last. Its new records reach all regions, and would end their way back. */
 #include "base/format.h"
 #include "base/version.h"
-#include "node/rest/rest_int.h"
+#include "node/routing/routing_int.h"
+#include "wire/jdoc/jdoc.h"
 
 enum { FINALIZE_POLL_MS = 50, FINALIZE_WAIT_MS = 20000 };
 
 struct finalization {
     struct call_request request;
-    int64_t until_ms; /* the end of the wait; 0 until the leader has been told */
+    size_t n_asked;    /* index in the region table */
+    struct span asked; /* the region whose answer is awaited */
+    int64_t until_ms;  /* the end of the wait; 0 until the leader has been told */
 };
 
 static void respond(struct call_request *request)
@@ -41,7 +46,7 @@ static void await_raise(struct call_request *request)
 {
     const struct finalization *f = request->context;
     struct node *n = request->call->node;
-    if (replica_has_newest_version(n))
+    if (replica_is_newest_version(n->machine.level))
         respond(request);
     else if (loop_now_ms(n->loop) < f->until_ms)
         call_suspend(request, FINALIZE_POLL_MS);
@@ -51,9 +56,46 @@ static void await_raise(struct call_request *request)
                          "reaches all members; see confman status");
 }
 
+static void on_region_status(struct routing_call_state *x)
+{
+    struct call *call = x->call;
+    struct call_request *request = call_get_running_request(call);
+    const struct finalization *f = request->context;
+    struct jdoc *status;
+    struct jdoc_fault fault;
+    bool answered = forward_step_succeeded(x) &&
+                    jdoc_read_large(x->answer->body, &call->arena, &status, &fault) == ERR_OK;
+    x->answerer = SPAN_NONE;
+    x->session = (struct session_tokens){ 0 };
+    if (answered && replica_is_newest_version((uint64_t)jdoc_get_uint(status, "level", 0)))
+        call_resume(request);
+    else
+        call_refuse_http(call, ERR_UPGRADE_UNFINISHED,
+                         arena_format(&call->arena,
+                                      "the home region is finalized last, and region %.*s %s",
+                                      SPAN_ARG(f->asked),
+                                      answered ? "is not; run confman cluster finalize there"
+                                               : "does not answer; start it, or remove it"));
+}
+
+/* In the home region, asks the next region for its version. Returns false if none is left. */
+static bool ask_next_region(struct call *call, struct finalization *f)
+{
+    const struct regions *regions = call->node->machine.regions;
+    const struct region_table *t = regions_current_table(regions);
+    while (t && replica_is_in_config_home_region(call->node) && f->n_asked < t->n_regions) {
+        f->asked = arena_copy(&call->arena, t->regions[f->n_asked++].name);
+        if (!span_equal(f->asked, regions_local_name(regions))) {
+            forward_get(call, f->asked, "/v1/regions", on_region_status);
+            return true;
+        }
+    }
+    return false;
+}
+
 static void run(struct call_request *request)
 {
-    const struct finalization *f = request->context;
+    struct finalization *f = request->context;
     struct call *call = request->call;
     struct node *n = call->node;
     const char *obstacles = replica_name_version_obstacles(n, &call->arena);
@@ -62,7 +104,7 @@ static void run(struct call_request *request)
                          .put.key = SPAN(UPGRADE_KEY) };
     if (f->until_ms) {
         await_raise(request);
-    } else if (replica_has_newest_version(n)) {
+    } else if (replica_is_newest_version(n->machine.level)) {
         remove_hold(request);
     } else if (*obstacles) {
         call_refuse_http(
@@ -71,7 +113,7 @@ static void run(struct call_request *request)
                          "the cluster version stays %u, because %s; upgrade and start every "
                          "member, or remove it",
                          n->machine.level, obstacles));
-    } else {
+    } else if (!ask_next_region(call, f)) {
         r.put.value = span_text(arena_format(&call->arena, UPGRADE_RAISE, n->machine.level));
         call_commit(request, &r);
     }
