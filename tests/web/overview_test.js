@@ -32,6 +32,7 @@ module.exports = {
     );
     await page.hit("Details");
     await page.see("Peer address");
+    await page.locator("dd", { hasText: /^\d+\.\d+\.\d+$/ }).first().waitFor(); // the release
     await accessible(page);
     await close(page);
   },

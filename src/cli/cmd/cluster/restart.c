@@ -314,9 +314,9 @@ static int stop(struct restart *r)
     cli_print_error_detail("%sTo go on, run the same command%s.",
                            r->began ? "" : "Nothing was restarted. ", done);
     /* A member that is alone may yet come back with a newer release, and raise the version. */
-    if (r->began && r->held && r->cluster.n > 1 && is_healthy(r, NULL) && !count_newer(r))
+    if (r->held && (r->cluster.n > 1 || !r->began) && is_healthy(r, NULL) && !count_newer(r))
         set_hold(r, false);
-    if (r->began && r->held && r->may_hold)
+    if (r->held && r->may_hold)
         cli_print_error_detail("Until then, the cluster version is held at %u.",
                                r->cluster.version);
     return EXIT_REFUSED;
@@ -390,6 +390,7 @@ static bool begin_hold(struct restart *r)
     r->may_hold = r->held && count_newer(r) < r->cluster.n;
     if (!r->may_hold || set_hold(r, true))
         return true;
+    r->held = false;
     snprintf(r->cluster.why, sizeof(r->cluster.why),
              "the cluster version could not be held. That takes the role root, and a cluster that "
              "accepts writes; --no-way-back does without");
