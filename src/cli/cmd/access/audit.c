@@ -134,8 +134,12 @@ static bool print_page(struct search *s, const json_t *page, struct arena *arena
     s->scan_bytes = s->scan_bytes < SCAN_BYTES_MIN   ? SCAN_BYTES_MIN
                     : s->scan_bytes > SCAN_BYTES_MAX ? SCAN_BYTES_MAX
                                                      : s->scan_bytes;
-    if (s->left < 0 || (more && !s->left))
-        cli_error(EXIT_DONE, "warning: --limit has ended the search; older records may match");
+    if (s->left < 0)
+        cli_error(EXIT_DONE, "warning: --limit hides some of the records that were found");
+    if (more && s->left <= 0)
+        cli_error(EXIT_DONE,
+                  "warning: the search stopped early; for older records, repeat it with --until %s",
+                  s->until);
     return more && s->left > 0 && fflush(stdout) == 0;
 }
 
