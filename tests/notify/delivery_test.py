@@ -15,6 +15,8 @@ from lib.regions import Federation, eventually
 from lib.seal import make_key, sealed_node
 from lib.targets import SECONDS, Hook
 
+COMPACTING = ("--auto-compaction-mode", "revision", "--auto-compaction-retention", "5")
+
 
 class OneServerTest(unittest.TestCase):
     def start(self, *args: str) -> None:
@@ -64,8 +66,9 @@ class OneServerTest(unittest.TestCase):
         self.restart()
         self.assertEqual(self.hook.await_name(self.write("b")), ["a", "b"])
 
+    @pytest.mark.check
     def test_compaction_waits_for_a_failing_target_but_not_for_an_idle_one(self) -> None:
-        self.start("--auto-compaction-mode", "revision", "--auto-compaction-retention", "5")
+        self.start(*COMPACTING)
         first = self.put_keys(1)
         self.put_keys(20)
         wait_until(lambda: self.is_compacted(first), SECONDS, "the history is compacted")
@@ -101,14 +104,17 @@ class OneServerTest(unittest.TestCase):
         self.assertEqual(node.rest.ask("POST", "notifications", dict(url=hook.url)).json["code"],
                          "level")
 
-    def test_a_loss_is_told(self) -> None:
-        self.start()
-        self.fail_on("gone")
-        self.node.rest.post("/v3/kv/compaction", dict(revision=self.put_keys(2)))
+    @pytest.mark.check
+    def test_beyond_the_limit_compaction_goes_on_and_the_loss_is_told(self) -> None:
+        self.start(*COMPACTING, "--sink-hold-revisions", "10")
+        revision = self.fail_on("gone")
+        self.put_keys(20)
+        wait_until(lambda: self.is_compacted(revision), SECONDS, "the event is compacted")
         self.restart()
         self.assertEqual(self.hook.await_name("notification.lost"), ["notification.lost"])
         self.assertIn("last_loss", self.await_status(state="ok", waiting=0))
 
+    @pytest.mark.check
     def test_a_restore_repeats_nothing_and_a_copy_is_silent(self) -> None:
         self.start()
         self.fail_on("old")

@@ -4,6 +4,8 @@ import json
 import pathlib
 from typing import Any
 
+import pytest
+
 from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import FLAG, ProjectTest, Team
@@ -227,6 +229,7 @@ class DeliveryTest(Case):
                          ["notification.lost", "shop/next"])
         self.assertEqual(self.hook.await_name(self.write("last"))[2:], ["shop/last"])
 
+    @pytest.mark.check
     def test_a_hanging_target_holds_up_nobody_and_misses_nothing(self) -> None:
         """It gets more events than the leader keeps in memory."""
         slow = self.permitted_hook()

@@ -167,13 +167,13 @@ static bool place_cursor(struct node *n)
         }
         from = r->taken < from ? r->taken : from;
     }
-    if (from == s->scanned)
-        return true;
+    if (from == s->scanned || from == INT64_MAX)
+        return from == s->scanned;
     for (size_t i = 0; i < s->recipients.n; i++)
         recipient_forget_after(s->recipients.items[i], s->recipients.items[i]->taken);
     s->scanned = from;
-    s->cursor = (struct kv_cursor){ .revision = from + (from < INT64_MAX) };
-    return from < INT64_MAX;
+    s->cursor = (struct kv_cursor){ .revision = from + 1 };
+    return true;
 }
 
 /* Reads a part of the history. Returns true if there is more. */

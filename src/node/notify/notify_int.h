@@ -67,7 +67,7 @@ struct notifier {
 
     uint64_t term;                      /* in which the recipients were loaded */
     VEC(struct recipient *) recipients; /* in the order of their keys; empty on a follower */
-    int64_t scanned;                    /* the last revision that was read completely */
+    int64_t scanned; /* the last revision that was read whole; -1 forces a new start */
     struct kv_cursor cursor;
     bool may_have_orphans;
     int64_t next_save_ms;

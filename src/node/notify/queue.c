@@ -202,7 +202,10 @@ static void on_sent(void *context, const struct send_result *result)
     r->sending = NULL;
     r->progress.failing = !result->accepted;
     r->is_unsaved = true;
-    r->is_full = r->is_full && r->queue.n > NOTIFY_QUEUE_MAX / 2;
+    if (r->is_full && r->queue.n <= NOTIFY_QUEUE_MAX / 2) {
+        r->is_full = false;
+        n->state.notifier->scanned = -1; /* The pass may be inside the revision that it skipped. */
+    }
     r->next_ms = loop_now_ms(n->loop) + pause_ms;
     notifier_wake(n, loop_now_ms(n->loop));
 }

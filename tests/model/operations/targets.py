@@ -31,7 +31,8 @@ class AddTarget(Step):
         author = world.rest.using(token=world.tokens[self.who])
         listed = {p: [t["name"] for t in world.root.get("notifications?project=" + p)["targets"]]
                   for p in PROJECTS}
-        expect_equal("the targets", listed, {p: ["webhook"] * (p == self.project) for p in PROJECTS})
+        expect_equal("the targets", listed,
+                     {p: ["webhook"] * (p == self.project) for p in PROJECTS})
         world.hook.posts.clear()
         author.post("notifications/webhook:test?project=" + self.project)
         expect_equal("the projects that a test names",
