@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lib.cluster import Cluster
-from lib.node import Node, wait_until
+from lib.node import wait_until
 from lib.regions import Federation, eventually
 from lib.seal import make_key, sealed_node
 from lib.targets import SECONDS, Hook
@@ -21,7 +21,7 @@ COMPACTING = ("--auto-compaction-mode", "revision", "--auto-compaction-retention
 class OneServerTest(unittest.TestCase):
     def start(self, *args: str) -> None:
         self.hook = self.enterContext(Hook())
-        self.node: Node = self.enterContext(sealed_node(args=args))
+        self.node: Any = self.enterContext(sealed_node(args=args))
         self.node.rest.post("notifications", dict(url=self.hook.url, events=["config"]))
 
     def write(self, name: str) -> str:

@@ -223,7 +223,8 @@ class DeliveryTest(Case):
         self.write("refused")
         self.assertIn("410", self.await_status(state="failing", waiting=0, lost=1)["error"])
         self.assertEqual(self.root.metric("confman_notification_targets_failing"), 1)
-        self.assertIn("confman project notify test webhook", json.dumps(self.root.get("doctor")))
+        self.assertIn("confman project notify test shop webhook",
+                      json.dumps(self.root.get("doctor")))
         self.hook.status = 200
         self.assertEqual(self.hook.await_name(self.write("next")),
                          ["notification.lost", "shop/next"])

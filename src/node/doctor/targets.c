@@ -17,8 +17,8 @@ static void report(struct doctor_report *r, const struct notify_status *s)
     f->workload = t->project.len > 0;
     f->action =
         arena_format(r->arena, "Repair or remove it. To try it: confman %s notify test %.*s%s%.*s",
-                     f->workload ? "project" : "cluster", SPAN_ARG(t->name),
-                     f->workload ? " --project " : "", SPAN_ARG(t->project));
+                     f->workload ? "project" : "cluster", SPAN_ARG(t->project),
+                     f->workload ? " " : "", SPAN_ARG(t->name));
 }
 
 void doctor_check_targets(struct node *n, struct doctor_reader reader, struct doctor_report *r)
