@@ -60,13 +60,14 @@ int main(int argc, char **argv)
     if (argc > 0 && is_called(argv[0], "etcd"))
         return node_run_etcd(argc - 1, argv + 1);
     redirect_help(argc, argv);
-    if (argc > 1 && strcmp(argv[1], "etcd") == 0)
+    const char *command = argc > 1 ? argv[1] : "";
+    if (strcmp(command, "etcd") == 0)
         return node_run_etcd(argc - 2, argv + 2);
-    if (argc > 1 && strcmp(argv[1], "server") == 0)
+    if (strcmp(command, "server") == 0)
         return node_run(argc - 2, argv + 2);
-    if (argc > 1 && strcmp(argv[1], "__check-settings") == 0) /* for init and join */
+    if (strcmp(command, "__check-settings") == 0) /* for init and join */
         return node_check_settings(argc - 2, argv + 2);
-    if (argc > 1 && strcmp(argv[1], "__check-file") == 0) /* for settings check */
+    if (strcmp(command, "__check-file") == 0) /* for settings check */
         return node_check_file(argc - 2, argv + 2);
     if (argc > 3 && strcmp(argv[1], "__fetch-backup") == 0) /* for init --restore */
         return node_run_snapshot_command(argc - 1, argv + 1);

@@ -248,8 +248,8 @@ NEEDS = {
         account/ approle/ cluster/ca cluster/join/ cluster/member/ cluster/region/
         cluster/token/ confirmed/ cubbyhole/ database-seen/ database/ directory/ disabled/
         issuer/ keyring-new/ keyring/ login/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/
-        pending/ problem/ resolved/ rollout-seen/ rollout-state/ rollout/ token/ transit-count/ vault/
-        timeline/ notified/ target/ setting/""",
+        pending/ problem/ resolved/ rollout-seen/ rollout-state/ rollout/ token/
+        transit-count/ vault/ timeline/ notified/ target/ setting/""",
 }
 ALLOWED = {"key": {"narrow", "broad", "root"}, "all": {"broad", "root"}, "root": {"root"}}
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}

@@ -96,7 +96,7 @@ void doctor_check_settings(struct doctor_report *r)
         if (m->settings) {
             check_differences(r, m, models);
             check_ignored(r, m);
-        } else if (m->reported && m->version < peer_since(PEER_SETTINGS)) {
+        } else if (m->reported && r->cluster->self->settings) {
             doctor_add_gap(r, 1u << DOCTOR_SETTINGS, m, "its release cannot report its settings");
         }
     }
