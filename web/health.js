@@ -140,7 +140,8 @@ async function check(views) {
   const answers = /** @type {Answers} */ (newest),
     reported = readReport(answers);
   const rest = answers.reading ? null : readTheRest(views, answers, reported);
-  await Promise.all([reported, Promise.race([rest, new Promise((done) => setTimeout(done, WAIT_MS))])]);
+  const waited = new Promise((done) => setTimeout(done, WAIT_MS));
+  await Promise.all([reported, Promise.race([rest, waited])]);
 }
 
 let wake = () => {},

@@ -48,7 +48,6 @@ import { undo } from "./rollback.js";
 import { titleIn } from "./scope.js";
 import { TYPING_MS, searchServer } from "./search.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
-import { address } from "./view.js";
 
 /**
  * @typedef {"passing" | "warning" | "critical" | "maintenance"} Health

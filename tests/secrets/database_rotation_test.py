@@ -14,6 +14,7 @@ from lib.databases import ADMIN, ADMIN_PASSWORD, Postgres
 from lib.events import Events
 from lib.node import confman_only, free_port, wait_until
 from lib.projects import Team, enable_auth
+from lib.receivers import HttpReceiver
 from lib.regions import Federation, eventually
 from lib.seal import make_key, sealed_node
 
@@ -229,6 +230,18 @@ class RotationTest(RotationCase):
         self.database.add_account(self.b + "_late", "first")
         self.await_status(state="idle", account=self.b + "_late")
         self.assertTrue(self.works(self.login()))
+
+    def test_a_target_is_told_of_a_stuck_rotation(self):
+        self.node.stop()
+        self.node.args += ["--problem-delay", "1"]
+        self.node.start()
+        hook = self.enterContext(HttpReceiver())
+        self.node.rest.post("notifications", dict(url=hook.url, kind="webhook"))
+        self.begin(accounts=f"{self.a},{self.b}_late")
+        told = wait_until(lambda: [r.body for r in hook.requests if b"rotation.stuck" in r.body],
+                          60, "the target is told")
+        self.assertIn(b"The rotation of secret secret/db is stuck", told[0])
+        self.assertNotIn(self.b.encode(), told[0])
 
     def test_the_administrative_password(self):
         admin = self.a + "_admin"

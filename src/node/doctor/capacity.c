@@ -173,8 +173,9 @@ size_t capacity_count_full_quotas(const struct node *n)
     return count;
 }
 
-/* A quota is shown to those who may read below its prefix: plain keys, or the configs of one of its
- * project's environments. A prefix of all configs names nothing, and is shown to all. */
+/* A quota is shown to those who may read below its prefix: plain keys, or the configs of all its
+ * project's environments, since the prefix can be the name of a config in any of them. A prefix of
+ * all configs names nothing, and is shown to all. */
 static bool may_see_quota(struct node *n, struct doctor_reader reader, struct span prefix)
 {
     struct span base = SPAN(PROJECT_BASE), inside = ARENA_JOIN(&n->turn, prefix, SPAN("/"));
@@ -185,11 +186,11 @@ static bool may_see_quota(struct node *n, struct doctor_reader reader, struct sp
     if (!project_of(n->machine.kv, inside, &n->turn, &p))
         p.environments = (struct project_names){ &base, 1 };
     for (size_t i = 0; i < p.environments.n; i++)
-        if (reader.may_read(reader.context,
-                            config_build_store_key(&n->turn, p.environments.items[i], inside),
-                            SPAN_NONE))
-            return true;
-    return false;
+        if (!reader.may_read(reader.context,
+                             config_build_store_key(&n->turn, p.environments.items[i], inside),
+                             SPAN_NONE))
+            return false;
+    return p.environments.n > 0;
 }
 
 static double fraction(const struct doctor_use *u)

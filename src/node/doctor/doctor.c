@@ -19,6 +19,7 @@
 #include "node/doctor/off_variants.h"
 #include "node/doctor/facts.h"
 #include "node/doctor/flag_needs.h"
+#include "node/doctor/lookout.h"
 #include "node/doctor/services.h"
 #include "node/doctor/targets.h"
 #include "node/doctor/wrong_rules.h"
@@ -53,6 +54,9 @@ struct survey {
 struct doctor {
     struct facts_history history;
     struct capacity *capacity;
+    struct lookout *lookout;
+    struct survey *own; /* the leader's own check, while it waits for the members */
+    struct arena own_arena;
     uint64_t last_id;
     VEC(struct survey *) surveys;
 };
@@ -216,13 +220,6 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     return is_doctor_frame(f->type);
 }
 
-static void finish_waiting(void *context)
-{
-    struct survey *s = context;
-    s->finished = true;
-    call_resume(&s->request);
-}
-
 /* Finishes the doctor requests for which all members have replied. */
 static bool on_iteration(struct node *n)
 {
@@ -283,7 +280,7 @@ static void add_member(struct survey *s, const struct member *member)
     }
 }
 
-static void query_members(struct survey *s)
+static void query_members(struct survey *s, void (*finish)(void *survey))
 {
     struct node *n = s->node;
     struct doctor *d = n->state.doctor;
@@ -291,7 +288,7 @@ static void query_members(struct survey *s)
     s->barrier = read_barrier_begin(n);
     s->requested_us = loop_clock_us();
     s->requested_wall_ms = loop_wall_now_ms();
-    s->timer = (struct loop_timer){ .callback = finish_waiting, .context = s };
+    s->timer = (struct loop_timer){ .callback = finish, .context = s };
     VEC_PUSH(&d->surveys, &n->alloc, s);
     for (size_t i = 0; i < replica_members(n)->n; i++)
         add_member(s, &replica_members(n)->members[i]);
@@ -618,6 +615,13 @@ static void respond(struct survey *s)
     call_answer_http(call, &answer);
 }
 
+static void resume_request(void *survey)
+{
+    struct survey *s = survey;
+    s->finished = true;
+    call_resume(&s->request);
+}
+
 static void run(struct call_request *request)
 {
     struct survey *s = request->context;
@@ -626,7 +630,7 @@ static void run(struct call_request *request)
     else if (!s->id && request->call->node->state.doctor->surveys.n >= DOCTOR_REQUESTS_MAX)
         call_refuse(request, ERR_OVERLOADED);
     else if (!s->id)
-        query_members(s);
+        query_members(s, resume_request);
 }
 
 static void end_survey(struct survey *s)
@@ -672,6 +676,39 @@ void doctor_handle_rest(struct call *call)
     call_submit(call, &s->request);
 }
 
+/* ---- the leader's own check ---- */
+
+static void end_own_check(struct node *n)
+{
+    struct doctor *d = n->state.doctor;
+    if (!d->own)
+        return;
+    end_survey(d->own);
+    d->own = NULL;
+    arena_close(&d->own_arena);
+}
+
+static void finish_own_check(void *survey)
+{
+    struct survey *s = survey;
+    struct doctor_report report;
+    if (lookout_is_active(s->node)) {
+        diagnose(s, &report);
+        lookout_note_report(s->node, s->node->state.doctor->lookout, &report);
+    }
+    end_own_check(s->node);
+}
+
+static void begin_own_check(struct node *n)
+{
+    struct doctor *d = n->state.doctor;
+    arena_open(&d->own_arena, &n->alloc);
+    d->own = memset(ARENA_NEW(&d->own_arena, struct survey), 0, sizeof(struct survey));
+    d->own->node = n;
+    d->own->arena = &d->own_arena;
+    query_members(d->own, finish_own_check);
+}
+
 /* ---- the subsystem ---- */
 
 static void on_tick(struct node *n)
@@ -679,6 +716,8 @@ static void on_tick(struct node *n)
     doctor_sample_metrics_and_check_certs(n, &n->state.doctor->history);
     doctor_compare_seals(n, &n->state.doctor->history);
     capacity_tick(n, n->state.doctor->capacity);
+    if (lookout_tick(n, n->state.doctor->lookout) && !n->state.doctor->own)
+        begin_own_check(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -693,6 +732,7 @@ static bool open_subsystem(struct node *n)
      * member's restart matches no new request. */
     n->state.doctor->last_id = loop_random() >> 1;
     n->state.doctor->capacity = capacity_open(n);
+    n->state.doctor->lookout = lookout_open(n);
     n->state.defers_to_unsealed = true; /* until the first tick knows better */
     return true;
 }
@@ -700,6 +740,7 @@ static bool open_subsystem(struct node *n)
 static void close_subsystem(struct node *n)
 {
     CHECK(n->state.doctor->surveys.n == 0);
+    lookout_close(n, n->state.doctor->lookout);
     capacity_close(n, n->state.doctor->capacity);
     VEC_CLOSE(&n->state.doctor->surveys, &n->alloc);
     mem_free(&n->alloc, n->state.doctor, sizeof(*n->state.doctor));
@@ -707,6 +748,7 @@ static void close_subsystem(struct node *n)
 
 const struct subsystem doctor_subsystem = { .name = "doctor",
                                             .open = open_subsystem,
+                                            .end = end_own_check,
                                             .close = close_subsystem,
                                             .runs_while_loading = true,
                                             .iteration = on_iteration,
