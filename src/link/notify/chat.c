@@ -42,14 +42,23 @@ static bool is_alphanumeric(uint8_t c)
     return (c >= '0' && c <= '9') || ((c | 0x20) >= 'a' && (c | 0x20) <= 'z');
 }
 
-/* A mention is found after Markdown's escapes have been removed, so it needs the joiner. An "@"
- * inside a word mentions nobody, and is kept, so that people can copy an address. A ":" or "."
- * inside a word is escaped, because an automatic link would swallow the escapes after it. */
+/* Inside a word, only Discord's @here and @everyone are mentions. Any other "@" there is left
+ * alone, so that people can copy a mail address. */
+static bool may_mention(struct span text, size_t i)
+{
+    struct span rest = span_from(text, i);
+    return text.data[i] == '@' &&
+           (!i || !is_alphanumeric(text.data[i - 1]) || span_starts(rest, SPAN("@here")) ||
+            span_starts(rest, SPAN("@everyone")));
+}
+
+/* A mention is found after Markdown's escapes have been removed, so it needs the joiner. A ":" or
+ * "." inside a word is escaped, because an automatic link would swallow the escapes after it. */
 static const char *as_markdown(struct span text, size_t i, struct arena *arena)
 {
     uint8_t c = text.data[i];
     bool ends_word = i + 1 == text.len || text.data[i + 1] == ' ';
-    if (c == '@' && !(i && is_alphanumeric(text.data[i - 1])))
+    if (may_mention(text, i))
         return "@" JOINER;
     if (strchr("\\`*_~|[]<>&$#", c) || (strchr(":.", c) && !ends_word))
         return arena_format(arena, "\\%c", c);

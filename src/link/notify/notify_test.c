@@ -126,6 +126,9 @@ TEST(notify_keeps_text_as_text)
     EXPECT(
         span_contains(build(NOTIFY_TEAMS, &item, 1), SPAN("<\u2060!here> [a](b) \ufffd{\u2060{x")));
     EXPECT(span_contains(build(NOTIFY_GOOGLE_CHAT, &item, 1), SPAN("&lt;!here&gt;")));
+    struct notify_item in_word = { .sentence = SPAN("a@here b@everyone") };
+    EXPECT(
+        span_contains(build(NOTIFY_DISCORD, &in_word, 1), SPAN("a@\u2060here b@\u2060everyone")));
     struct span mail = build(NOTIFY_EMAIL, &item, 1);
     EXPECT(span_contains(mail, SPAN("\r\nDate: 01 Dec 2026 00:00:00 +0000\r\n")));
     EXPECT(span_contains(mail, SPAN("\r\nReason: @here Bcc: <!here> [a](b) =EF=BF=BD{{x\r\n")));
