@@ -40,8 +40,9 @@ static int exit_status_for(const struct options *o, int http_status, enum err e)
     for (size_t i = 0; i < sizeof(unreachable) / sizeof(*unreachable); i++)
         if (e == unreachable[i])
             return EXIT_UNREACHABLE;
-    return http_status == 504 || (http_status == 502 && e != ERR_TRANSIT) ? EXIT_UNREACHABLE
-                                                                          : EXIT_REFUSED;
+    bool other_system_failed = e == ERR_TRANSIT || e == ERR_TARGET_FAILED;
+    return http_status == 504 || (http_status == 502 && !other_system_failed) ? EXIT_UNREACHABLE
+                                                                              : EXIT_REFUSED;
 }
 
 int cli_map_http_error_to_exit_status(const struct options *o, int http_status, struct span answer)

@@ -228,9 +228,9 @@ static void write_general_hint(const struct options *o, enum err e, const char *
     int n = verb_name_length(o->verb);
     const struct cli_verb *lists = command_find_verb(o->of, list, 1);
     const char *option = find_option_of_pointer(o, text);
-    if (e == ERR_NOT_FOUND && strcmp(o->of->name, "project") == 0 &&
-        space_separated_list_contains("member key", o->args[0]))
-        buf_format(out, "; see confman project %s list", o->args[0]);
+    if (e == ERR_NOT_FOUND && space_separated_list_contains("project cluster", o->of->name) &&
+        space_separated_list_contains("member key notify", o->args[0]))
+        buf_format(out, "; see confman %s %s list", o->of->name, o->args[0]);
     else if (option)
         buf_format(out, "; correct --%s", option);
     else if (span_starts(span_text(text), SPAN(INSTANCE_POINTER)))

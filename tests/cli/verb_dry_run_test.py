@@ -18,6 +18,7 @@ from lib.web import curl
 # These run until they are stopped, or work on a server's files.
 REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
           "init", "join", "reset-root", "member confirm-move",
+          "project notify test", "cluster notify test",
           "mirror", "cluster up", "sync remove", "sync kubernetes", "sync consul"}
 # These need another system. The file named tests their dry run.
 ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backup_test.py",
@@ -33,6 +34,7 @@ DESTROY = {"database rotate", "database delete", "database resume", "rotation co
            "service-account key revoke", "service-account key rotate", "approle delete",
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish", "project delete", "project key rotate", "project key remove",
+           "project notify remove", "cluster notify remove",
            "project unshare", "environment remove", "issuer remove",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
            "region failover", "region recover", "project rollback",

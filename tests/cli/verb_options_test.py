@@ -60,6 +60,7 @@ CASES = {
        for option in ("issuer", "subject")},
     **{("issuer add", option): ("issuer add other other", "--%s password" % option)
        for option in ("audience", "ca-file", "keys-url", "keys-token-file", "keys-file")},
+    **{(whose + " notify add", "kind"): (None, "--kind slack") for whose in ("project", "cluster")},
     ("project key set", "origin"): (None, "--origin https://c.example"),
     ("project key set", "no-origins"): ("project key set team web", None),
     **{("flag set", mark): ("flag set h --percentage 1", None) for mark in ("public", "no-public")},

@@ -94,6 +94,14 @@ project key set team web --origin https://b.example
 project key list team
 project key rotate team ci
 project key remove team ci
+project notify add team {receiver}
+project notify list team
+project notify test team none
+project notify remove team none
+cluster notify add {receiver} --name n1
+cluster notify list
+cluster notify test none
+cluster notify remove n1
 project delete other
 config get k
 config set k 3
@@ -406,6 +414,7 @@ environment child
 environments child,qa
 errors-max 7
 field a
+events config
 fence none
 format json
 from 2
@@ -500,7 +509,7 @@ class Fixture:
         self.node = node
         self.folder = os.path.join(node.folder, "work")
         self.names = {"flag": FLAG % "on", "peer": node.peer_port, "draft": 1, "instance": "i",
-                      "lease": 1, "key": "k", "member": 1}
+                      "lease": 1, "key": "k", "member": 1, "receiver": node.url + "/hook"}
         for name, text in FILES.items():
             os.makedirs(os.path.dirname(os.path.join(self.folder, name)), exist_ok=True)
             with open(os.path.join(self.folder, name), "w", encoding="utf-8") as f:

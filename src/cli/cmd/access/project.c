@@ -4,6 +4,7 @@
 #include "base/text.h"
 #include "cli/changes.h"
 #include "cli/cmd/access/auth_rpc.h"
+#include "cli/cmd/access/notify.h"
 #include "cli/cmd/access/project_key.h"
 #include "cli/cmd/access/project_leaver.h"
 #include "cli/cmd/access/project_review.h"
@@ -355,6 +356,7 @@ static const struct cli_verb project_verbs[] = {
     { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
       .names = { NAMES_PROJECT, .arg = 2 }, .print = project_print_keys, .text = "list the keys" },
     PROJECT_SHARE_VERBS,
+    PROJECT_NOTIFY_VERBS,
     { HISTORY_VERB("[PROJECT]"), .names = { NAMES_PROJECT, .arg = 1 } },
     { 0 },
 };

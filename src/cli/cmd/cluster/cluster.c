@@ -3,6 +3,7 @@
 #include <time.h>
 #include <unistd.h>
 #include "cli/client.h"
+#include "cli/cmd/access/notify.h"
 #include "cli/cmd/cluster/restart.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
@@ -258,6 +259,7 @@ static const struct cli_verb cluster_verbs[] = {
       .text = "end an upgrade: raise the cluster version, which turns on the new features",
       .would = "raise the cluster version",
       .risk = "Afterwards, no member can go back to the previous release." },
+    CLUSTER_NOTIFY_VERBS,
     { "up", VERB_WRITES, run_cluster, .offline = true,
       .text = "run a test cluster on this machine until interrupted. The client ports are "
               "--base-port, --base-port + 2, and so on. The ports in between are the peer ports",
@@ -268,8 +270,9 @@ static const struct cli_verb cluster_verbs[] = {
 const struct cli_command cluster_command = {
     .name = "cluster",
     .group = GROUP_OPERATIONS,
-    .summary = "restart or upgrade a cluster, or run a test cluster",
-    .text = "restart or upgrade a cluster without downtime, or run a test cluster on this machine",
+    .summary = "restart or upgrade a cluster, be told of its problems, or run a test cluster",
+    .text = "restart or upgrade a cluster without downtime, send notifications of its problems, or "
+            "run a test cluster on this machine",
     .example = "confman cluster restart -- ssh {host} sudo systemctl restart confman",
     .verbs = cluster_verbs,
 };
