@@ -23,6 +23,7 @@ export const ICONS = {
   regions: "M12 21a9 9 0 1 0 0-18 9 9 0 0 0 0 18ZM3 12h18M12 3c-5 5-5 13 0 18 5-5 5-13 0-18",
   mesh: "M10 3h4v4h-4ZM3 17h4v4H3ZM17 17h4v4h-4ZM11 7 6 17M13 7l5 10M7 19h10",
   sinks: "M10 5H4v14h6M9 12h12M17 8l4 4-4 4",
+  notifications: "M6 17v-6a6 6 0 0 1 12 0v6M4 17h16M10 21h4",
   keys: "M8 20a4 4 0 1 0 0-8 4 4 0 0 0 0 8ZM11 13l9-9M16 8l3 3",
   sun:
     "M12 16a4 4 0 1 0 0-8 4 4 0 0 0 0 8ZM12 2v2M12 20v2M2 12h2M20 12h2" +

@@ -4,6 +4,7 @@ import { pendingDrafts } from "./drafts.js";
 import { emergencyBanners } from "./emergency.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
 import { get, peek, renew, selectProject } from "./http.js";
+import { notificationsCard } from "./notifications.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
 import { keysCard, membersCard } from "./project_access.js";
 import { environmentsCard } from "./project_environments.js";
@@ -264,12 +265,14 @@ export async function project(view) {
   let latest = project;
   const [shares, readShares] = sharesCard(project);
   const [locks, readLocks] = locksCard(project);
+  const [targets, readTargets] = notificationsCard(project);
   const drawAccess = () =>
     update(
       access,
       membersCard(latest, changed),
       keysCard(latest, changed),
       environmentsCard(latest),
+      targets,
       shares,
       locks,
     );
@@ -329,4 +332,5 @@ export async function project(view) {
   view.every(EVERY_MS, read);
   view.every(EVERY_MS, readShares);
   view.every(EVERY_MS, readLocks);
+  view.every(EVERY_MS, readTargets);
 }

@@ -20,6 +20,7 @@ import { regions } from "./regions.js";
 import { mesh, meshProblems, isMeshUsed } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
 import { sinks, maySeeSinks } from "./sinks.js";
+import { notifications } from "./notifications.js";
 import { keys } from "./keys.js";
 import { rules } from "./rules.js";
 import { quotas } from "./quotas.js";
@@ -119,6 +120,7 @@ export const VIEWS = {
     used: async () => (await probe("/v1/sinks"))?.items.length > 0,
   },
   settings: { title: "Settings", group: "Operate", letter: "l", open: settings, may: mayAll },
+  notifications: { title: "Notifications", group: "Operate", open: notifications, may: mayAll },
   rules: {
     title: "Schemas and guards",
     group: "Govern",
@@ -162,6 +164,7 @@ export const MANUAL = {
   deliveries: "configs/push.md",
   keys: "start/ui.md#find-the-view-for-a-job",
   sinks: "configs/sinks.md",
+  notifications: "operate/notifications.md",
   rules: "configs/schemas.md",
   quotas: "operate/operations.md#set-quotas-and-rate-limits",
   settings: "operate/operations.md#change-a-setting",

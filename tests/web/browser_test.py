@@ -61,6 +61,10 @@ def test_web_ui():
                 for place in ("staging", "prod"):
                     team.publish(dict(key=name + "/workers", environment=place, value=4))
             environment["PAGE_TEAMS"] = json.dumps({"url": teams.url, "binary": confman_bin()})
+        if wanted("notifications_"):
+            notifying = servers.enter_context(sealed_node(args=("--bcrypt-cost", "4")))
+            Team(enable_auth(notifying), "shop")
+            environment["PAGE_NOTIFY"] = notifying.url
         if wanted("rotation_"):
             environment["PAGE_ROTATION"] = servers.enter_context(rotating())
         if wanted("flags_report_a_split"):
