@@ -329,6 +329,11 @@ class Recipes(unittest.TestCase):
             return bash(self.one, "confman config get workers -e prod", **person("bob")).strip()
         self.follow(page, "issuer add", names | {r"content\.com": r"\g<0> --keys-file keys.json"})
         types("ann", "add bob")
+        write(self.one, "chat.url", "https://host1:2379/hook\n")
+        bash(self.one, "confman settings set notify-allow=host1:2379")
+        types("ann", "notify add")
+        bash(self.one, "confman project notify remove webhook", **person("ann"))
+        bash(self.one, "confman settings unset notify-allow")
         types("dan", "project share")
         types("bob", "signing-key")
         self.assertRegex(self.follow(page, "pr-412", names, CONFMAN_TOKEN_FILE="job.token",
