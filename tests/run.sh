@@ -209,7 +209,7 @@ stage_conformance() {
         vault/vault_terraform consul/consul_terraform vault/ansible_modules \
         vault/vault_database_clients services/agent_consul \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
-        access/kubernetes_tokens \
+        access/kubernetes_tokens notify/judged_messages \
         cluster/release_differ vault/import_differential secrets/database_history \
         secrets/database_mariadb \
         secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do

@@ -1,7 +1,8 @@
 #!/bin/sh
-# Installs programs that use Consul's, Vault's or Eureka's API, and S3 and database servers, for
-# `make conformance`: into build/clients, from conda-forge, by Go and by pip. Silent and quick when
-# all is there. What cannot be installed here is named, and its tests are left out.
+# Installs programs that use Consul's, Vault's or Eureka's API, S3 and database servers, and
+# validators of chat messages, for `make conformance`: into build/clients, from conda-forge, by Go
+# and by pip. Silent and quick when all is there.
+# What cannot be installed here is named, and its tests are left out.
 set -eu
 cd "$(dirname "$0")/.."
 to="$PWD/build/clients"
@@ -110,5 +111,14 @@ if [ ! -d "$to/hvac-2.4.0/needs" ]; then
         pip install -q --target "$to/hvac-2.4.0/needs" parameterized pyhcl packaging pytest
     } >"$to/log" 2>&1; then
         echo "clients: no hvac source"
+    fi
+fi
+if [ ! -d "$to/messages/blockkit" ]; then
+    echo "clients: installing the validators of notifications"
+    if ! command -v pip >/dev/null ||
+        ! pip --python /usr/bin/python3 install -q --no-compile --target "$to/messages" \
+            blockkit==2.1.3 aiosmtpd==1.4.6 standardwebhooks==1.4.2 google-apps-chat==0.10.7 \
+            >"$to/log" 2>&1; then
+        echo "clients: no validators of notifications"
     fi
 fi

@@ -79,13 +79,13 @@ def peak_memory_kib(server):
         return next(int(line.split()[1]) for line in f if line.startswith("VmHWM"))
 
 
-def make_certificate(folder):
-    """A throw-away certificate for 127.0.0.1 and localhost, its own authority: (cert, key)."""
+def make_certificate(folder, name="localhost"):
+    """A throw-away certificate for 127.0.0.1 and the name, its own authority: (cert, key)."""
     cert, key = os.path.join(folder, "cert.pem"), os.path.join(folder, "key.pem")
     subprocess.run(
         ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256",
          "-nodes", "-keyout", key, "-out", cert, "-days", "2", "-subj", "/CN=localhost",
-         "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1"],
+         "-addext", "subjectAltName=DNS:%s,IP:127.0.0.1" % name],
         check=True, capture_output=True)
     return cert, key
 
