@@ -18,7 +18,6 @@ from lib.web import curl
 # These run until they are stopped, or work on a server's files.
 REFUSE = {"lock", "elect", "lease keep-alive", "service sidecar", "service certificate", "sink run",
           "init", "join", "reset-root", "member confirm-move",
-          "project notify test", "cluster notify test",
           "mirror", "cluster up", "sync remove", "sync kubernetes", "sync consul"}
 # These need another system. The file named tests their dry run.
 ELSEWHERE = {"secret import": "vault_access_test.py", "snapshot restore": "backup_test.py",

@@ -86,6 +86,7 @@ class Targets(ProjectTest):
     def test_an_owner_manages_a_webhook_that_the_manuals_code_verifies(self) -> None:
         owner, url = self.cli("owner"), self.http.url + "/own?token=HIDDEN"
         secret = owner.must("project", "notify", "add", "-", "-e", "prod", stdin=url + "\n").strip()
+        self.assertIn("would send", owner.must("project", "notify", "test", "webhook", "--dry-run"))
         self.assertIn("accepted", owner.must("project", "notify", "test", "webhook"))
         [(path, headers, body)] = self.http.at("/own")
         self.assertEqual(path, "/own?token=HIDDEN")

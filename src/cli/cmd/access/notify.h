@@ -27,7 +27,7 @@ void cli_print_targets(const json_t *answer);
     { "notify test" WHOSE " NAME", VERB_WRITES, .method = "POST",                                  \
       .path = "/v1/notifications/" NAME ":test" QUERY, .names = { KIND, .arg = 2 },                \
       .says = "the target has accepted a test message", .text = "send a test message",             \
-      .patient = true },                                                                           \
+      .patient = true, .would = "send a test message to the target " NAME " of " OWNER },          \
     { "notify remove" WHOSE " NAME", VERB_DESTROYS, .method = "DELETE",                            \
       .path = "/v1/notifications/" NAME QUERY, .names = { KIND, .arg = 2 }, .says = "OK",          \
       .text = "remove a notification target, and forget its URL",                                  \
