@@ -38,7 +38,7 @@ def test_the_command_reads_all_pages(node: Node) -> None:
     assert found(node, 0, "old/") == (newest_first, "")
     assert found(node, 0, "old/0") == ([0], "")
     numbers, warning = found(node, 0, "old/", "--limit", "1001")
-    assert numbers == newest_first[:1001] and "--limit" in warning
+    assert numbers == newest_first[:1001] and "stopped early" in warning
     assert "x-confman-next-until" in node.rest.ask("GET", "audit?format=lines").headers
 
 

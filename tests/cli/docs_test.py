@@ -159,7 +159,7 @@ class Names(unittest.TestCase):
         params = set(re.findall(r"^\| `--([a-z0-9-]+)`", generated("parameters"), re.M))
         params |= set(re.findall(r"^- `--([a-z0-9-]+)", generated("cli"), re.M))
         params |= set(re.findall(r"`--([a-z0-9-]+)`", generated("etcd-flags")))
-        params.add("help-all")
+        params |= {"help-all", "endpoints"}     # The second is etcdctl's.
         bad = []
         for path in pages():
             if os.path.basename(path) in ("testing.md", "performance.md", "benchmarks.md",
