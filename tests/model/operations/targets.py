@@ -22,10 +22,15 @@ class AddTarget(Step):
         m.refuse(not m.roles(self.who) & {"root", "owner@" + self.project}, "permission")
         m.refuse(not self.permitted, "host")
 
-    def rest(self, c: Caller) -> Reply:
+    def url(self, c: Caller) -> str:
         url = c.world.hook.url
-        url = url if self.permitted else url.replace("127.0.0.1", "localhost")
-        return c.rest("POST", "notifications", dict(url=url), project=self.project)
+        return url if self.permitted else url.replace("127.0.0.1", "localhost")
+
+    def rest(self, c: Caller) -> Reply:
+        return c.rest("POST", "notifications", dict(url=self.url(c)), project=self.project)
+
+    def cli(self, c: Caller) -> Reply:
+        return c.cli("project", "notify", "add", self.project, self.url(c))
 
     def accepted(self, world: World, reply: Reply) -> None:
         author = world.rest.using(token=world.tokens[self.who])
