@@ -155,6 +155,8 @@ def test_only_root_reads_and_changes_them_and_the_history_says_why(node: Node) -
         ("history-keep", None, "root", "too few"), ("history-keep", "5", "root", "less"),
         ("sink-hold-s", "2h", "root", "less")]
     assert changes[1]["revision"] == changes[2]["revision"]
+    assert "too few" in root.ask("GET", "timeline").text
+    assert "history-keep" not in ann.ask("GET", "timeline").text
     cli.must("compact", changes[0]["revision"], "--yes")
     assert cli.must("settings", "history", "history-keep").count("\n") == 2
     assert cli.must("settings", "get", "sink-hold-s") == "sink-hold-s\t7200\tcluster\tall\n"
@@ -173,8 +175,8 @@ def test_a_wrong_change_is_refused_whole(node: Node) -> None:
                         ("store-bytes-max=1kB", "would stop all writes"),
                         ("quota-backend-bytes=1kB", "would stop all writes")):
         assert words in refusal(node, "set", "drafts-keep=5", word)
-    for words in (("set", "history-keep"), ("unset", "history-keep=1"), ("set", "a=1", "a=2")):
-        node.cli.expect(2, "settings", *words)
+    for line in ("set history-keep", "unset history-keep=1", "set a=1 a=2"):
+        node.cli.expect(2, "settings", *line.split())
     bodies: list[Any] = [{}, dict(settings={}), dict(settings={"history-keep": [1]}),
                          dict(settings={"history-keep": 1}, force=True),
                          dict(settings={"history-keep": 1}, reason="x" * 1001),
