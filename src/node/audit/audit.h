@@ -107,7 +107,6 @@ enum err audit_start_search(struct node *n, const struct audit_query *query, aud
  * If none of them has searched a log, the result has the refusal of the first. */
 struct audit_found audit_merge(struct audit_found *results, size_t n, int64_t limit,
                                struct arena *arena);
-void audit_answer_search(struct call *call, const struct audit_found *found);
 /* Logs a write that has not been proposed: as rejected with e, or as "asked" if e is ERR_OK. */
 void audit_log_request_outcome(struct call *call, const struct request *r, enum err e);
 struct call_resource;

@@ -5,7 +5,6 @@
 #include "api/rest/access/audit.h"
 #include "base/format.h"
 #include "node/audit/audit_int.h"
-#include "node/call/call.h"
 #include "node/replica/replica.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -141,21 +140,6 @@ struct audit_found audit_merge(struct audit_found *results, size_t n, int64_t li
     out.missing = missing;
     merge_lines(results, n, limit, arena, &out);
     return out;
-}
-
-void audit_answer_search(struct call *call, const struct audit_found *found)
-{
-    struct node *n = call->node;
-    struct http_answer a;
-    if (found->refusal == ERR_AUDIT_OFF || found->refusal == ERR_AUDIT_STREAM) {
-        call_end(call, found->refusal);
-        return;
-    }
-    rest_respond_audit(
-        call->rest->audit, found,
-        arena_format_span(&n->turn, "%016llx", (unsigned long long)n->header.member_id),
-        replica_members(n)->n, &n->turn, &a);
-    call_answer_http(call, &a);
 }
 
 /* ---- asking the members ---- */

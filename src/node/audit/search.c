@@ -354,7 +354,9 @@ static void done(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
     const struct audit_missing gap = { .error = buf_all(&s->gap) };
-    struct audit_found found = { .lines = buf_all(&s->lines), .missing = &gap, .n_missing = s->gap.len > 0,
+    struct audit_found found = { .lines = buf_all(&s->lines),
+                                 .missing = &gap,
+                                 .n_missing = s->gap.len > 0,
                                  .last = span_text(s->last ? s->last : "") };
     s->done(s->context, &found);
     search_free(s);

@@ -43,8 +43,8 @@ void openapi_handle_rest(struct call *call);
 void openapi_print_json(void);
 void openapi_print_markdown(void);
 
-/* Searches this region's audit logs, once the caller is authorized, and passes the result to `then`.
- * The result is NULL if the query asks for another region. */
+/* Searches this region's audit logs, once the caller is authorized, and passes the result to
+ * `then`. The result is NULL if the query asks for another region. */
 struct audit_found;
 void audit_log_run_search(struct call *call, const struct reply *reply,
                           void (*then)(struct call *call, const struct audit_found *found));

@@ -86,6 +86,21 @@ static struct audit_found read_answer(const struct routing_call_state *x, struct
     return out;
 }
 
+static void respond(struct call *call, const struct audit_found *found)
+{
+    struct node *n = call->node;
+    struct http_answer a;
+    if (found->refusal == ERR_AUDIT_OFF || found->refusal == ERR_AUDIT_STREAM) {
+        call_end(call, found->refusal);
+        return;
+    }
+    rest_respond_audit(
+        call->rest->audit, found,
+        arena_format_span(&n->turn, "%016llx", (unsigned long long)n->header.member_id),
+        replica_members(n)->n, &n->turn, &a);
+    call_answer_http(call, &a);
+}
+
 static void ask_next(struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -106,7 +121,7 @@ static void ask_next(struct routing_call_state *x)
     x->session = s->session;
     x->answerer = SPAN_NONE;
     call_pop_work_item(call, &s->work);
-    audit_answer_search(call, &all);
+    respond(call, &all);
 }
 
 void regions_extend_audit_search(struct call *call, const struct audit_found *found)
@@ -127,7 +142,7 @@ void regions_extend_audit_search(struct call *call, const struct audit_found *fo
         return;
     }
     if (!t) {
-        audit_answer_search(call, found);
+        respond(call, found);
         return;
     }
     struct routing_call_state *x = routing_get_call_state(call);

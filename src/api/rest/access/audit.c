@@ -84,7 +84,9 @@ enum err rest_read_audit_query(struct span query, struct arena *arena, struct au
                                const char **detail)
 {
     struct asking a = { out, arena, detail };
-    *out = (struct audit_query){ .raw = arena_copy(arena, query), .limit = REST_PAGE_DEFAULT, .scan_bytes = AUDIT_SCAN_BYTES_MAX };
+    *out = (struct audit_query){ .raw = arena_copy(arena, query),
+                                 .limit = REST_PAGE_DEFAULT,
+                                 .scan_bytes = AUDIT_SCAN_BYTES_MAX };
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(query, arena, take_pair, &a);
     if (e == ERR_OK && out->local && out->region.len)

@@ -111,9 +111,10 @@ static int read_page(struct search *s, json_t **page)
     int status = ask(s, false, page);
     if (cli_suppress_http_errors_containing(NULL)) {
         status = ask(s, true, page);
-        json_object_set_new(
-            s->gaps, "this member has searched only its own log, because it is older than release 0.5",
-            json_true());
+        json_object_set_new(s->gaps,
+                            "this member has searched only its own log, "
+                            "because it is older than release 0.5",
+                            json_true());
     }
     json_array_foreach(json_object_get(*page, "missing"), i, gap)
         json_object_set_new(s->gaps, jsonr_get_string(gap, "text"), json_true());

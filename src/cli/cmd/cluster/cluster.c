@@ -222,9 +222,9 @@ static const struct cli_option opt_data_dir = {
 static const struct cli_option opt_base_port = { "base-port", OPTION_NUMBER, "PORT",
                                                  .text = "the client port of the first member "
                                                          "(default: 2379)" };
-static const struct cli_option opt_skip = {
-    "skip", OPTION_TEXT, "MEMBER,...", .text = "do not restart these, to go on after a failure"
-};
+static const struct cli_option opt_skip = { "skip", OPTION_TEXT, "MEMBER,...",
+                                            .text =
+                                                "do not restart these, to go on after a failure" };
 static const struct cli_option opt_restart_wait = {
     "wait", OPTION_SECONDS, "DURATION",
     .text = "how long each member may take to be healthy again (default: 5m)"

@@ -416,7 +416,7 @@ int cluster_run_restart(const struct options *o, struct arena *arena)
     if (status != EXIT_DONE)
         return status;
     bool good = begin_hold(&r);
-    while (good && next_member(&r))
-        good = restart_member(&r, next_member(&r));
+    for (struct restart_member *m; good && (m = next_member(&r));)
+        good = restart_member(&r, m);
     return good ? finish(&r) : stop(&r);
 }

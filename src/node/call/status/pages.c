@@ -180,10 +180,13 @@ static void leader(struct node *n, struct arena *arena, struct http_answer *out)
 static void version(struct node *n, struct arena *arena, struct http_answer *out)
 {
     (void)n;
-    set_response(
-        out, 200, "application/json",
-        arena_format_span(arena, "{\"etcdserver\":\"" ETCD_VERSION "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION ".0\","
-             "\"storage\":\"" ETCD_STORAGE_VERSION "\",\"confman\":\"" CONFMAN_VERSION "\",\"level_max\":%d}", MACHINE_LEVEL));
+    set_response(out, 200, "application/json",
+                 arena_format_span(arena,
+                                   "{\"etcdserver\":\"" ETCD_VERSION
+                                   "\",\"etcdcluster\":\"" ETCD_CLUSTER_VERSION ".0\","
+                                   "\"storage\":\"" ETCD_STORAGE_VERSION
+                                   "\",\"confman\":\"" CONFMAN_VERSION "\",\"level_max\":%d}",
+                                   MACHINE_LEVEL));
 }
 
 static void compress_if_accepted(const struct http_request *r, struct arena *arena,
