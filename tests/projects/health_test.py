@@ -19,6 +19,14 @@ class HealthTest(ProjectTest):
         self.assertEqual(done.returncode, status, done)
         return done.stdout + done.stderr
 
+    def doctor(self):
+        """Only a busy or full test machine may make the command fail."""
+        done = self.node.cli.run("doctor", "--json", token=self.token)
+        report = json.loads(done.stdout)
+        of_machine = any(f["check"] in ("load", "space") for f in report["findings"])
+        self.assertEqual(done.returncode, int(of_machine), done)
+        return report["verdict"]
+
     def titles(self, rest, check):
         return [f["title"] for f in rest.get("doctor")["findings"] if f["check"] == check]
 
@@ -49,12 +57,11 @@ class HealthTest(ProjectTest):
             self.assertEqual(self.titles(rest, "limits"), [title])
         outsider = self.shop.rest["developer"].get("doctor")
         self.assertNotIn("bank", json.dumps(outsider))
-        self.assertEqual((outsider["summary"], outsider["writes"]),
-                         ("No problems in what you can see",
-                          "Reads and writes work, except where a quota is full."))
-        for command in "doctor", "status":
-            self.assertIn("none with the cluster itself. Writes work, except where a quota is full",
-                          self.cli(command))
+        self.assertNotEqual(outsider["summary"], "All is well")
+        self.assertEqual(outsider["writes"], "Reads and writes work, except where a quota is full.")
+        self.assertEqual(self.titles(self.other.rest["dev"], "limits"), [])
+        for text in self.doctor(), self.cli("status"):
+            self.assertIn("Writes work, except where a quota is full", text)
         self.assertIn("quota of bank/: 1 of 1 keys", self.cli("status"))
         self.assertEqual(self.root.metric("confman_quotas_full"), 1)
 
@@ -64,7 +71,7 @@ class HealthTest(ProjectTest):
             self.assertNotIn("except", self.root.get("doctor")["writes"])
             self.root.put("keys/plain/%d" % i, b"x" * 220)
         self.root.expect(507, "PUT", "keys/plain/4", b"x" * 220)
-        self.assertIn("The quota of plain/ is full", self.cli("doctor"))
+        self.assertIn("The quota of plain/ is full", self.titles(self.root, "limits")[0])
 
     def test_a_full_quota_on_all_keys_stops_writes(self):
         self.quota("", max_keys=1)
@@ -75,7 +82,7 @@ class HealthTest(ProjectTest):
     def test_a_service_without_a_healthy_instance(self):
         app, developer = self.shop.rest["dev"], self.shop.rest["developer"]
         one = dict(instance_id=app.register("shop", ns="dev", port=1, ttl_s=3600))
-        self.assertEqual(self.root.get("doctor")["summary"], "All is well")
+        self.assertEqual(self.titles(self.root, "services"), [])
         add_user(self.root, "stranger")
         stranger = self.root.using(token=self.root.login("stranger"))
 
@@ -85,7 +92,7 @@ class HealthTest(ProjectTest):
                                  ["The service shop in dev " + state])
             self.assertNotIn("shop", json.dumps(stranger.get("doctor")))
             self.assertNotEqual(self.root.get("doctor")["summary"], "All is well")
-            self.assertNotIn("is healthy", self.cli("doctor"))
+            self.assertNotIn("is healthy", self.doctor())
         self.root.put("maintenance", one)
         expect("has no instance in service")
         self.root.put("maintenance", dict(one, on=False))

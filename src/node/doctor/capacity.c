@@ -243,8 +243,8 @@ void capacity_measure_member(struct node *n, const struct capacity *c,
 {
     struct doctor_use uses[FIXED_MAX];
     measure_fixed(n, c, uses);
-    for (uint8_t i = 0; i < DOCTOR_MEMBER_LIMITS; i++)
-        out[i] = (struct peer_use){ .kind = i,
+    for (size_t i = 0; i < DOCTOR_MEMBER_LIMITS; i++)
+        out[i] = (struct peer_use){ .kind = (uint8_t)i,
                                     .used = uses[i].used,
                                     .limit = uses[i].limit,
                                     .change = uses[i].trend.change,

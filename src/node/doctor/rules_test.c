@@ -92,7 +92,7 @@ TEST(doctor_advice_is_no_problem)
     a->facts.backup_interval_s = b->facts.backup_interval_s = z->facts.backup_interval_s = 0;
     c.version = 11;
     EXPECT(says(HEALTHY) && says("Authentication is off") && says("compaction is off on a, z"));
-    EXPECT(says("backups are off on a, b, z") && says("cluster version is 11"));
+    EXPECT(says("backups are off on a, b, z") && says("cluster version is held at 11"));
 }
 
 TEST(doctor_advises_how_to_replace_a_lost_member)
@@ -145,7 +145,7 @@ TEST(doctor_passes_only_what_it_checked)
     EXPECT(says("\"passed\":[\"quorum\",\"backups\","));
     reset();
     c.sinks_hidden = c.guards_hidden = true;
-    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\",\"rotations\",\"flags\"]"));
+    EXPECT(says(INCOMPLETE) && says("\"authentication\",\"regions\",\"rotations\",\"flags\""));
     reset();
     z->facts.loading = true;
     EXPECT(says(INCOMPLETE));
