@@ -101,7 +101,7 @@ int64_t event_draft_of_state_key(struct span key)
     return id && span_is(suffix, "/state") ? id : 0;
 }
 
-/* Returns the draft's record or state as it was when `write` was made, or just before a deletion. */
+/* Returns the draft's record or state as of `write`, or just before it if it is a deletion. */
 static const struct kv_version *draft_part_at(const struct kv *kv, int64_t id, const char *suffix,
                                               const struct kv_version *write, struct arena *arena)
 {

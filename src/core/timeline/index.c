@@ -124,17 +124,17 @@ static bool insert(struct timeline_index *x, struct index_entry e)
     if (at < b->n && !is_before(&e, &b->items[at]))
         return false;
     if (b->n == BLOCK_ENTRIES) {
-        /* Most entries come at the end, or directly before the previous one of their revision. A
-         * block is split there, so that both cases leave full blocks behind. */
-        bool is_run =
-            at == b->n ? i + 1 == x->blocks.n : e.revision && b->items[at].revision == e.revision;
-        size_t stay = is_run ? at : b->n / 2;
-        struct block *next = add_block(x, i + 1);
-        next->n = b->n - stay;
-        memcpy(next->items, b->items + stay, next->n * sizeof(e));
-        b->n = stay;
-        if (at > stay || stay == BLOCK_ENTRIES)
-            b = next, at -= stay;
+        /* The writes of a revision all come at one place. Moving what follows that place to the
+         * next block, and not half of the entries, leaves full blocks behind. */
+        struct block *next = i + 1 < x->blocks.n ? x->blocks.items[i + 1] : NULL;
+        next = next && next->n < BLOCK_ENTRIES ? next : add_block(x, i + 1);
+        size_t room = BLOCK_ENTRIES - next->n, moved = b->n - at < room ? b->n - at : room;
+        memmove(next->items + moved, next->items, next->n * sizeof(e));
+        b->n -= moved;
+        memcpy(next->items, b->items + b->n, moved * sizeof(e));
+        next->n += moved;
+        if (!moved)
+            b = next, at = 0;
     }
     memmove(b->items + at + 1, b->items + at, (b->n++ - at) * sizeof(e));
     b->items[at] = e;

@@ -217,22 +217,36 @@ static bool is_undoable(const struct kv *kv, const struct kv_version *v, struct 
 }
 
 static bool is_by(const struct look *x, const struct index_entry *entry, const struct kv_version *v,
-                  const struct event *e)
+                  struct span actor)
 {
     const struct timeline_query *q = x->t->query;
-    return !q->has_by || span_equal(e->actor, q->by) ||
+    return !q->has_by || span_equal(actor, q->by) ||
            (q->by.len &&
             span_equal(origin_author(find_origin(x, entry, v), x->kv, x->arena), q->by));
 }
 
 /* Most writes that a query leaves out can be told by their keys alone. */
-static bool may_be_shown(const struct look *x, const struct kv_version *v)
+static bool may_be_shown(const struct look *x, const struct index_entry *entry,
+                         const struct kv_version *v)
 {
     struct event e;
     return !event_subject_of_key(kv_key(v), &e) ||
-           (matches_single(x->t->query, &e) &&
+           (is_by(x, entry, v, kv_author(x->kv, v)) && matches_single(x->t->query, &e) &&
             (e.kind == EVENT_TARGET_CREATED ||
              x->reader->may_read(x->reader->context, e.key, SPAN_NONE)));
+}
+
+static struct timeline_item *add_written_event(const struct look *x, struct timeline_position place,
+                                               struct event *e, const struct kv_version *v)
+{
+    bool is_own_environment = span_starts(e->key, keys_prefix(KEYS_ENV_OWN));
+    if (is_own_environment && x->t->query->project.len) /* Inside the project, its name is short. */
+        span_cut(&e->object, '.');
+    struct timeline_item *item = add_event(x->t, place, e);
+    item->has_undoable = item->has_undoable || is_undoable(x->kv, v, x->arena);
+    item->excludes_undo |=
+        is_own_environment || e->kind == EVENT_PROJECT_CREATED || e->kind == EVENT_PROJECT_DELETED;
+    return item;
 }
 
 static void add_write(const struct look *x, const struct index_entry *entry)
@@ -240,7 +254,7 @@ static void add_write(const struct look *x, const struct index_entry *entry)
     const struct timeline_query *q = x->t->query;
     struct timeline_position place = { entry->at_ms, entry->revision, 0 };
     const struct kv_version *v = is_wanted(x->t, place) ? timeline_index_write(x->kv, entry) : NULL;
-    if (!v || (q->late && kv_updated_ms(v) >= place.at_ms) || !may_be_shown(x, v))
+    if (!v || (q->late && kv_updated_ms(v) >= place.at_ms) || !may_be_shown(x, entry, v))
         return;
     /* An item that lists a draft's changes names the draft as their origin. */
     struct timeline_item *item = find_item(x->t, place);
@@ -250,16 +264,10 @@ static void add_write(const struct look *x, const struct index_entry *entry)
     for (size_t i = 0; i < all.n; i++) {
         struct event *e = &all.items[i];
         e->reason = item && e->reason_keys.n ? SPAN_NONE : e->reason; /* It is checked only once. */
-        if (!matches(q, e, x->arena) || !is_by(x, entry, v, e) ||
+        if (!matches(q, e, x->arena) || !is_by(x, entry, v, e->actor) ||
             !event_show(e, x->reader, x->arena))
             continue;
-        bool is_own_environment = span_starts(e->key, keys_prefix(KEYS_ENV_OWN));
-        if (is_own_environment && q->project.len) /* Inside the project, its name is short. */
-            span_cut(&e->object, '.');
-        item = add_event(x->t, place, e);
-        item->has_undoable = item->has_undoable || is_undoable(x->kv, v, x->arena);
-        item->excludes_undo |= is_own_environment || e->kind == EVENT_PROJECT_CREATED ||
-                               e->kind == EVENT_PROJECT_DELETED;
+        item = add_written_event(x, place, e, v);
         if (e->is_of_set)
             continue;
         if (item->written_ms == e->at_ms && find_origin(x, entry, v))

@@ -208,7 +208,40 @@ TEST(timeline_index_survives_a_compaction_and_forgets_what_is_gone)
     EXPECT(bench_close(&b));
 }
 
-/* Returns how many of the two records were new. */
+/* An entry has 32 bytes. The blocks must not stay nearly empty, whatever the revisions' sizes. */
+TEST(timeline_index_stays_compact)
+{
+    for (int size = 1; size < 400; size = size * 3 + 1) {
+        struct line_bench b;
+        struct alloc own;
+        const struct kv_change *changes;
+        struct kv_put_result was;
+        size_t n;
+        bench_open(&b);
+        alloc_heap(&own);
+        struct timeline_index *index = timeline_index_open(&own);
+        for (int i = 0; i < 12000; timeline_index_step(index, b.kv)) {
+            kv_begin(b.kv, 1000 + i, SPAN_NONE);
+            for (int end = i + size; i < end; i++) {
+                struct kv_put put = { .key = arena_format_span(&b.arena, "confman/config/prod/%d",
+                                                               i * 7919 % 5003) };
+                EXPECT(kv_put(b.kv, &put, &was) == ERR_OK);
+            }
+            kv_end(b.kv, &changes, &n);
+            timeline_index_note(index, changes, n);
+        }
+        for (int round = 0; round < 2; round++) { /* The second is built by the scan. */
+            while (timeline_index_step(index, b.kv))
+                ;
+            EXPECT(timeline_index_count(index) >= 12000 && own.used < 12400 * 72);
+            timeline_index_reset(index);
+        }
+        timeline_index_close(index);
+        EXPECT(bench_close(&b));
+    }
+}
+
+/* Returns how many of the two records were new, or -1 if the write has failed. */
 static int record_two(struct line_bench *b, int first)
 {
     struct txn t = { .arena = &b->arena };
@@ -221,7 +254,8 @@ static int record_two(struct line_bench *b, int first)
         added += event_record(&t, b->kv, &e, arena_format_span(&b->arena, "%d", i));
     struct request r = txn_to_request(&t, true);
     kv_begin(b->kv, 1000 + first, SPAN_NONE);
-    EXPECT(kv_txn(b->kv, &r.txn, NULL, NULL, &b->arena, &result) == ERR_OK && result.succeeded);
+    if (kv_txn(b->kv, &r.txn, NULL, NULL, &b->arena, &result) != ERR_OK || !result.succeeded)
+        added = -1;
     kv_end(b->kv, &changes, &n);
     timeline_index_note(b->index, changes, n);
     return added;

@@ -454,10 +454,12 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
             region_task_finish(t, ERR_REGION_FENCED);
         return;
     }
-    if (here && t->task.force)
+    const char *how = "handed over";
+    if (here && t->task.force) {
         m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
-    event_note_move(&r->moves, r->n->machine.regions, m.prefix, t->task.region,
-                    m.kind == REGION_MOVE_FORCE ? "by force" : "handed over", t->task.actor);
+        how = "by force";
+    }
+    event_note_move(&r->moves, r->n->machine.regions, m.prefix, t->task.region, how, t->task.actor);
     t->proposed = region_propose_home_region_change(r, &m, &t->proposer.waiter);
     region_task_schedule_next_step(r, t, home_wait);
 }
