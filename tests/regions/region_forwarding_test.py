@@ -613,7 +613,8 @@ class Forwarding(unittest.TestCase):
 
     def test_the_home_region_logs_the_generated_id(self):
         mine = self.us.do("PUT", "config/a", dict(value=1)).headers["x-request-id"]
-        eventually(lambda: mine in [one.get("request_id") for one in self.eu.get("audit")["items"]],
+        eventually(lambda: mine in [one.get("request_id")
+                                    for one in self.eu.get("audit?local=true")["items"]],
                    "the home region logs the ID")
 
     def test_a_write_whose_response_cannot_be_forwarded(self):
