@@ -137,7 +137,7 @@ void regions_extend_audit_search(struct call *call, const struct audit_found *fo
         if (!span_equal(name, s->names[0]) && (!q->region.len || span_equal(name, q->region)))
             s->names[s->n++] = arena_copy(&call->arena, name);
     }
-    if (!found && s->n == 1) {
+    if (!found && (!t || s->n == 1)) {
         call_refuse_http(call, ERR_NOT_FOUND, "no region has that name; see confman region status");
         return;
     }

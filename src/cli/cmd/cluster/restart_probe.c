@@ -169,7 +169,7 @@ static bool check_leader(struct restart_cluster *c, const struct pages *p)
 
 static bool check_member(struct restart_cluster *c, struct restart_member *m, struct arena *arena)
 {
-    struct pages p;
+    struct pages p = { "", "" };
     if (!read_member(c, m, &p, arena))
         return false;
     if (m->sealed)
