@@ -187,11 +187,8 @@ module.exports = {
     const minutes = 180 + new Date().getTimezoneOffset();
     const then = new Date(performance.timeOrigin - minutes * 60e3);
     await page.enter("Around", then.toISOString().slice(0, 16));
-    await rows(page)
-      .first()
-      .filter({ hasText: "200 → 500" })
-      .filter({ hasText: "reviewer" })
-      .waitFor();
+    await rows(page).first().filter({ hasText: "waits for review in prod" }).waitFor();
+    await row(page, "200 → 500").filter({ hasText: "reviewer" }).waitFor();
     await page.pick(cell(page, "200 → 500", 0));
     await page.see("“The newsletter is slow”");
     await page.hit("Undo…");
