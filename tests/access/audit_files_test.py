@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from lib.node import Node, target
+from lib.live_settings import store
+from lib.node import Node, target, wait_until
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="only confman has an audit log")
 PER_FILE = 1500
@@ -71,3 +72,15 @@ def test_a_file_that_cannot_be_searched_is_named(node: Node, tmp_path: pathlib.P
     middle.touch()
     (tmp_path / "audit.4").write_text(record(-1))     # More files were kept in the past.
     assert found(node, 0, "old/-") == ([-1], "")
+
+
+def test_a_lowered_number_of_files_leaves_no_hole(node: Node, tmp_path: pathlib.Path) -> None:
+    def has_shrunk() -> bool:
+        node.rest.put("keys/" + "k" * 100, b"")
+        node.rest.get("audit?limit=1")      # A search waits for the log's writes.
+        return not (tmp_path / "audit.3").exists()
+    store(node.rest, audit_log_files=1, audit_log_bytes=4096)
+    wait_until(has_shrunk, 60, "a rotation deletes the oldest files")
+    numbers, error = found(node, 3, "old/", "--since", "2020-01-01T00:00:01Z")
+    assert numbers in ([], list(range(2 * PER_FILE, 3 * PER_FILE))[::-1])
+    assert "kept files begin at" in error

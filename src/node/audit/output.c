@@ -22,13 +22,22 @@ static enum err open_file(struct audit *a)
     return file_size(a->file, &a->size);
 }
 
-/* Rotates the files; audit.log.1 is the newest of the older files. */
+/* Rotates the files; audit.log.1 is the newest of the older files. If there are more than
+ * audit-log-files, they become one fewer each time. Only the oldest ones are ever deleted, because
+ * a search could not notice that records are missing between two files. */
 static enum err rotate(struct audit *a)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
+    int last = a->files;
     file_close(a->file);
     a->file = NULL;
-    for (int i = a->files - 1; i >= 0; i--) {
+    do
+        snprintf(to, sizeof(to), "%s.%d", a->path, ++last);
+    while (access(to, F_OK) == 0);
+    snprintf(to, sizeof(to), "%s.%d", a->path, --last);
+    if (last > a->files && file_remove(to) == ERR_OK)
+        last--;
+    for (int i = last - 1; i >= 0; i--) {
         snprintf(to, sizeof(to), "%s.%d", a->path, i + 1);
         snprintf(from, sizeof(from), i ? "%s.%d" : "%s", a->path, i);
         enum err e = file_rename(from, to);
