@@ -72,8 +72,10 @@ bool compactor_open(struct node *n)
 
 void compactor_on_settings_changed(struct node *n, const struct params *before)
 {
-    const char *why = follow_retention(n);
-    (void)before;
+    /* Each call takes an extra sample, and too many would push out those about to expire. */
+    bool same = strcmp(retention_of(before), retention_of(&n->params)) == 0 &&
+                strcmp(before->auto_compaction_mode, n->params.auto_compaction_mode) == 0;
+    const char *why = same ? NULL : follow_retention(n);
     CHECK(!why);
 }
 
