@@ -12,6 +12,7 @@ from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import Team, enable_auth
 from lib.receivers import HttpReceiver
+from lib.regions import Federation
 from lib.seal import make_key, sealed_node
 
 DAY_S = 86400
@@ -62,6 +63,47 @@ def test_a_problem_is_told_once_across_leaders(hook: Hook, tmp_path: Any) -> Non
         assert len(hook.told("quota of one/")) == 1
         second.rest.delete("quotas/prefix/one%2F")
         hook.hear("Problem solved: The quota of one/ is full")
+        second.etcd.put("confman/setting/log-level", "malformed")
+        for member in first, second, third:
+            hook.hear(f"New problem: {member.name} cannot use a stored setting. ")
+        assert not hook.told("(also ")
+
+
+@pytest.mark.cluster
+@pytest.mark.check
+def test_only_the_home_region_tells_of_shared_objects(hook: Hook) -> None:
+    with Federation(args=QUICK, eu=1, us=1) as federation:
+        eu, us = federation.join()
+        hook.add_to(eu.door.rest)
+        eu.door.etcd.put("confman/guard/k/*", "{}")
+        federation.settle()
+        fill_quota(us.door.rest, "one")
+        hook.hear("quota of one/")
+        hook.hear("protects nothing")
+        assert len(hook.told("protects nothing")) == 1
+
+
+def test_a_problem_is_solved_only_when_it_is_over(hook: Hook) -> None:
+    with sealed_node(args=QUICK) as node:
+        hook.add_to(node.rest, events=["problem"])
+        forecast = "confman/problem/open/" + "0" * 16
+        node.etcd.put(forecast, "limits\n\n0\nforecast\nThe store will be full in about 2 days")
+        revision = node.etcd.put("confman/sink/s/runner", "{}")
+        status = json.dumps(dict(revision=revision, state="failing"))
+        node.etcd.put("confman/sink/s/status", status)
+        hook.hear("The sink s is failing")
+        node.etcd.delete("confman/sink/s/runner")
+        hook.hear("The sink s is stopped")
+        for name in "abcd":
+            node.rest.put("keys/one/" + name, b"1")
+        node.rest.put("quotas/prefix/one%2F", dict(max_keys=4))
+        hook.hear("New problem: The quota of one/ is full: 4 of 4")
+        node.rest.put("quotas/prefix/one%2F", dict(max_keys=5))
+        hook.hear("Problem solved: The quota of one/ is full")
+        node.rest.put("keys/one/e", b"1")
+        hook.hear("New problem: The quota of one/ is full: 5 of 5")
+        assert not hook.told("solved: The sink") and not hook.told("will be full")
+        assert not node.etcd.must("Range", key=forecast.encode()).count
 
 
 def test_a_hiccup_is_no_news(hook: Hook) -> None:

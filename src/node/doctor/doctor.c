@@ -608,6 +608,7 @@ static void respond(struct survey *s)
     struct doctor_report report;
     struct http_answer answer;
     diagnose(s, &report);
+    doctor_group_findings(&report);
     struct jsonw *w = http_begin_json_response(&call->arena);
     doctor_write_report_json(&report, w);
     http_finish_json_response(w, 200, &call->arena, &answer);

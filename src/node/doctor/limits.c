@@ -93,9 +93,10 @@ static void check_use(struct doctor_report *r, const struct doctor_use *u)
                             u->member ? " of " : "", u->member ? u->member->name : "");
     enum doctor_severity severity = u->member || u->full ? DOCTOR_WARNING : DOCTOR_ADVICE;
     /* check_space reports a store or a disk that is short of room already. */
-    if (!is_space && (u->full || percent_of(u) >= DOCTOR_FULL_PERCENT))
+    bool is_short = !is_space && (u->full || percent_of(u) >= DOCTOR_FULL_PERCENT);
+    if (is_short)
         f = doctor_add(r, DOCTOR_LIMITS, blocks ? DOCTOR_ERROR : severity, u->member,
-                       "The %s is %s: %s", what, u->full ? "full" : "nearly full",
+                       u->full ? "The %s is full: %s" : "The %s is nearly full: %s", what,
                        format_use(r, u));
     else if (forecast_s(u) >= 0 && forecast_s(u) < FULL_SOON_S)
         f = doctor_add(r, DOCTOR_LIMITS, severity, u->member, "The %s will be full in about %s",
@@ -105,6 +106,7 @@ static void check_use(struct doctor_report *r, const struct doctor_use *u)
     f->action = advise(u);
     f->subject = ARENA_JOIN(r->arena, span_text(u->name), u->prefix);
     f->workload = !u->member;
+    f->forecast = !is_short;
     /* The fullest member stands for all, and may be another one at the next check. */
     f->shared = true;
     if (blocks)

@@ -23,6 +23,8 @@ enum {
     /* A finding about load stays for five minutes after one hiccup, and versions are mixed during
      * every upgrade. These must last this many times as long as others. */
     PATIENT_FACTOR = 5,
+    /* Every region finds the same problems in these, and only one should tell. */
+    SHARED_CHECKS = 1u << DOCTOR_ROTATIONS | 1u << DOCTOR_FLAGS | 1u << DOCTOR_GUARDS,
     ACCOUNTS_PER_TICK = 200,
     DAY_MS = 86400000,
 };
@@ -66,14 +68,16 @@ static void put(struct txn *t, struct span key, struct span value)
     txn_put(t, key, &b);
 }
 
-/* Proposes `t`, which changes `key`, with the event. If that fails, the next check tries again. */
+/* Proposes `t`, which changes `key`, with the event, if any. After a failure, the next check tries
+ * again. */
 static void record(struct node *n, struct txn *t, struct span key, const struct event *e)
 {
     const struct kv *kv = n->machine.kv;
     txn_require_unchanged(t, kv, key);
-    (void)event_record(
-        t, kv, e,
-        arena_format_span(t->arena, "%.*s %lld", SPAN_ARG(key), (long long)kv_revision(kv)));
+    if (e)
+        (void)event_record(
+            t, kv, e,
+            arena_format_span(t->arena, "%.*s %lld", SPAN_ARG(key), (long long)kv_revision(kv)));
     struct request r = txn_to_request(t, true);
     /* A full store or quota is among the problems to tell. */
     r.reserve = (struct request_reserve){ RESERVE_LOGIN, true };
@@ -168,7 +172,7 @@ static void scan_accounts(struct node *n, struct lookout *w)
 /* What the key of an open problem holds. */
 struct problem {
     struct span check, member, topic, title;
-    bool local;
+    struct span mark; /* "local", "forecast" or empty; see struct doctor_finding */
 };
 
 static struct problem describe(const struct doctor_finding *f, struct arena *arena)
@@ -180,14 +184,16 @@ static struct problem describe(const struct doctor_finding *f, struct arena *are
         .topic =
             arena_format_span(arena, "%llx", (unsigned long long)hash_parts(f->subject, member, 0)),
         .title = span_text(f->title),
-        .local = f->local,
+        .mark = span_text(f->local      ? "local"
+                          : f->forecast ? "forecast"
+                                        : ""),
     };
 }
 
 static struct span encode(struct problem p, struct arena *arena)
 {
-    return arena_format_span(arena, "%.*s\n%.*s\n%.*s\n%s\n%.*s", SPAN_ARG(p.check),
-                             SPAN_ARG(p.member), SPAN_ARG(p.topic), p.local ? "local" : "",
+    return arena_format_span(arena, "%.*s\n%.*s\n%.*s\n%.*s\n%.*s", SPAN_ARG(p.check),
+                             SPAN_ARG(p.member), SPAN_ARG(p.topic), SPAN_ARG(p.mark),
                              SPAN_ARG(utf8_truncate(p.title, EVENT_DETAILS_MAX)));
 }
 
@@ -197,7 +203,7 @@ static struct problem decode(struct span value)
     p.check = span_cut(&value, '\n');
     p.member = span_cut(&value, '\n');
     p.topic = span_cut(&value, '\n');
-    p.local = span_cut(&value, '\n').len > 0;
+    p.mark = span_cut(&value, '\n');
     p.title = value;
     return p;
 }
@@ -221,14 +227,16 @@ static bool has_check(unsigned checks, struct span name)
     return false;
 }
 
-/* A problem is gone only if the report could have shown it, and it has not become a worse one. */
+/* A problem is gone only if the report could have shown it, and it has become neither a worse one,
+ * nor another one of the same object. */
 static bool is_gone(const struct doctor_report *r, uint64_t id, struct problem p)
 {
     for (const struct doctor_finding *f = r->findings; f; f = f->next) {
         if (f->untold || !span_is(p.check, doctor_check_name(f->check)))
             continue;
+        bool replaces = f->severity <= (f->subject.len ? DOCTOR_WARNING : DOCTOR_ERROR);
         if (identify(f, r->arena) == id ||
-            (f->severity == DOCTOR_ERROR && span_equal(describe(f, r->arena).topic, p.topic)))
+            (replaces && span_equal(describe(f, r->arena).topic, p.topic)))
             return false;
     }
     for (const struct doctor_gap *g = r->gaps; g; g = g->next)
@@ -237,7 +245,7 @@ static bool is_gone(const struct doctor_report *r, uint64_t id, struct problem p
             return false;
     FOR_MEMBERS(m, r->cluster)
     {
-        if (p.local && m != r->cluster->self && span_is(p.member, m->name))
+        if (span_is(p.mark, "local") && m != r->cluster->self && span_is(p.member, m->name))
             return false;
     }
     return !has_check(r->unnamed, p.check);
@@ -307,7 +315,7 @@ static void note_finding(struct round *x, const struct doctor_report *r,
     struct problem p = describe(f, &n->turn);
     if (kv_get(n->machine.kv, key, 0) || !*room)
         return;
-    if (f->check == DOCTOR_ROTATIONS && !replica_is_in_config_home_region(n))
+    if (SHARED_CHECKS & 1u << f->check && !replica_is_in_config_home_region(n))
         return;
     struct event e = event_of_finding(r, f);
     if (!has_target(n, e.project) || !has_lasted(x, id, p.check))
@@ -335,8 +343,11 @@ static void note_open(struct round *x, const struct doctor_report *r, const stru
         !has_lasted(x, ~id, SPAN_NONE))
         return;
     txn_delete(&t, kv_key(v), SPAN_NONE);
-    record_problem(n, &t, kv_key(v),
-                   (struct event){ .kind = EVENT_PROBLEM_GONE, .details = p.title });
+    if (span_is(p.mark, "forecast"))
+        record(n, &t, kv_key(v), NULL);
+    else
+        record_problem(n, &t, kv_key(v),
+                       (struct event){ .kind = EVENT_PROBLEM_GONE, .details = p.title });
 }
 
 void lookout_note_report(struct node *n, struct lookout *w, const struct doctor_report *r)

@@ -20,7 +20,7 @@ enum {
  * status. */
 #define MEMBER_CHECKS                                                                              \
     (1u << DOCTOR_SPACE | 1u << DOCTOR_CERTIFICATES | 1u << DOCTOR_CLOCKS | 1u << DOCTOR_LOAD |    \
-     1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION | 1u << DOCTOR_SETTINGS)
+     1u << DOCTOR_SEAL | 1u << DOCTOR_COMPACTION | 1u << DOCTOR_LIMITS | 1u << DOCTOR_SETTINGS)
 
 static struct doctor_finding *local(struct doctor_finding *f)
 {
@@ -845,5 +845,4 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
                      doctor_add(out, f->check, f->severity, NULL, "%s", f->title))
             ->action = f->action;
     doctor_check_limits(out);
-    doctor_group_findings(out);
 }

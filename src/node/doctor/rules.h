@@ -97,7 +97,7 @@ struct doctor_member {
     struct peer_facts facts;
     struct peer_tls_fault tls_fault;
     struct peer_use uses[DOCTOR_MEMBER_LIMITS]; /* `id` is 0 in those that it has not sent */
-    const struct jdoc *settings; /* its report (node/settings), or NULL */
+    const struct jdoc *settings;                /* its report (node/settings), or NULL */
     bool bad_seal_file;
     bool dir_copied;    /* its data directory was copied or moved, and not confirmed */
     bool backups_leave; /* its scheduled backups go to another machine */
@@ -224,6 +224,7 @@ struct doctor_finding {
     /* These are for lookout.c. */
     bool shared;        /* `member` is no part of the problem's identity */
     bool local;         /* only the member itself can find it */
+    bool forecast;      /* It also ends when it comes true, or when a restart forgets the trend. */
     bool untold;        /* it is no news for notification targets */
     int64_t expires_ms; /* of the certificate that it warns about, or 0 */
     int64_t since_ms;   /* 0 if unknown */
@@ -293,7 +294,8 @@ void doctor_check_settings(struct doctor_report *r);
 /* ---- group.c ---- */
 
 /* Groups the findings whose texts differ only in the member's name. A rule that is about a shared
- * cause has it shown once by giving each member the same words. */
+ * cause has it shown once by giving each member the same words. Notifications are not grouped,
+ * because each member's problem ends at its own time. */
 void doctor_group_findings(struct doctor_report *r);
 
 /* ---- report.c ---- */

@@ -68,6 +68,7 @@ static bool says(const char *text)
     buf_open(&out, &heap);
     jsonw_open(&w, &out);
     doctor_run_diagnostics(&c, &arena, &report);
+    doctor_group_findings(&report);
     jsonw_object(&w);
     doctor_write_report_json(&report, &w);
     jsonw_object_end(&w);
@@ -369,4 +370,6 @@ TEST(doctor_shows_trends_and_warns_of_a_store_that_fills)
     EXPECT(says("in 3 days; full in about 12 days") && says(HEALTHY));
     store.trend.change = 30 << 20;
     EXPECT(says("The store of b will be full in about 6 days") && says(PROBLEMS));
+    silence(z, DOCTOR_DOWN, 0);
+    EXPECT(says("\"limits\",\"settings\"],\"member\":\"z\""));
 }
