@@ -102,6 +102,14 @@ class ManagingTest(Case):
         self.hook.await_name(name)
         self.await_status(state="ok", waiting=0, lost=0)
 
+    def test_a_host_without_a_port_permits_no_mail(self) -> None:
+        self.permit("localhost")
+        for scheme, port in ("smtp", 25), ("smtps", 465):
+            body = dict(url=scheme + "://localhost?from=a@b.c&to=d@e.f")
+            self.assertIn("localhost,localhost:%d" % port,
+                          self.refused(403, "target_host", self.owner, "POST",
+                                       "/dry-run/v1/" + TARGETS, body))
+
     def test_a_test_has_the_true_outcome(self) -> None:
         path, elsewhere = "notifications/webhook:test?project=shop", self.permitted_hook()
         self.add()

@@ -17,6 +17,7 @@ enum {
     NOTIFY_NAME_MAX = 40,
     NOTIFY_FILTER_MAX = 64, /* items in `environments`, and in `events` */
     NOTIFY_ERROR_MAX = 200,
+    NOTIFY_HTTPS_PORT = 443,
 };
 
 #define NOTIFY_POSITION_KEY "confman/notified/all"
@@ -51,10 +52,11 @@ bool notify_target_wants(const struct notify_target *t, const struct event *e);
 
 struct notify_host {
     struct span name; /* in lower case */
-    uint16_t port, default_port;
+    uint16_t port;
     bool is_vendors;
 };
-/* True if an item of the comma-separated list, the setting notify-allow, permits the host. */
+/* True if an item of the comma-separated list, the setting notify-allow, permits the host. An item
+ * without a port means that of HTTPS, so that it opens no mail server on the same host. */
 bool notify_host_is_allowed(struct span list, const struct notify_host *host);
 /* Returns the first malformed item of such a list, or an empty span. */
 struct span notify_find_bad_host(struct span list);

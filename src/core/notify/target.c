@@ -121,7 +121,7 @@ static bool ends_with(struct span lower_case, struct span end)
 static bool item_allows(struct span item, const struct notify_host *host)
 {
     struct span name;
-    uint16_t port = host->default_port;
+    uint16_t port = NOTIFY_HTTPS_PORT;
     if (span_is(item, "vendors"))
         return host->is_vendors;
     if (!url_parse_host(item, &name, &port) || port != host->port)

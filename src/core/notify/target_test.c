@@ -4,7 +4,7 @@
 
 static bool allows(const char *list, const char *name, uint16_t port)
 {
-    const struct notify_host host = { span_text(name), port, 443, false };
+    const struct notify_host host = { span_text(name), port, false };
     return notify_host_is_allowed(span_text(list), &host);
 }
 
@@ -32,7 +32,7 @@ TEST(notify_permits_whole_labels_below_a_domain)
 
 TEST(notify_permits_vendors_only_by_their_word)
 {
-    const struct notify_host vendor = { SPAN("chat.example"), 443, 443, true };
+    const struct notify_host vendor = { SPAN("chat.example"), 443, true };
     EXPECT(notify_host_is_allowed(SPAN("a.test,vendors"), &vendor));
     EXPECT(!notify_host_is_allowed(SPAN("a.test"), &vendor));
     EXPECT(!allows("vendors", "vendors", 443));

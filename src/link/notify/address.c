@@ -161,7 +161,6 @@ const char *notify_parse_url(struct span url, struct span kind, struct arena *ar
                 : span_is(u.scheme, "smtps") ? 465
                 : span_is(u.scheme, "smtp")  ? 25
                                              : 0;
-    out->default_port = out->port;
     if (!out->port)
         return "the URL must begin with https://, or for e-mail with smtp:// or smtps://";
     if (!consists_of(url, LETTERS_AND_DIGITS "-._~:/?[]@!$&'()*+,;=%"))

@@ -36,7 +36,6 @@ struct notify_address {
     const char *url;   /* where requests go; it is a secret */
     const char *host;  /* in lower case; an IPv6 address has no brackets */
     uint16_t port;     /* the scheme's default if the URL has none */
-    uint16_t default_port;
     bool is_vendors;   /* the host and port are a chat service's own */
     const char *shown; /* names the target without the secret, such as "hooks.slack.com" */
     const char *mail_from, *mail_to; /* NULL unless it is e-mail; commas separate recipients */

@@ -81,11 +81,11 @@ void notify_verify_urls(struct node *n, struct secrets_verify_counts *counts)
 const char *notifier_check_host(struct node *n, const struct notify_address *a, struct arena *arena)
 {
     const char *list = n->params.notify_allow;
-    struct notify_host host = { span_text(a->host), a->port, a->default_port, a->is_vendors };
+    struct notify_host host = { span_text(a->host), a->port, a->is_vendors };
     if (notify_host_is_allowed(span_text(list), &host))
         return NULL;
     const char *item = arena_format(arena, strchr(a->host, ':') ? "[%s]" : "%s", a->host);
-    if (a->port != a->default_port)
+    if (a->port != NOTIFY_HTTPS_PORT)
         item = arena_format(arena, "%s:%u", item, a->port);
     const char *quote = strpbrk(list, "*[ ") || item[0] == '[' ? "'" : "";
     return arena_format(arena,
