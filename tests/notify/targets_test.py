@@ -159,6 +159,10 @@ class ManagingTest(Case):
         self.root.delete("config/brief/a?environment=dev")
         self.root.delete("projects/brief")
         self.assertEqual(keys("confman/target/"), 0)
+        self.root.put("projects/brief", dict(environments=["dev"]))
+        self.root.post("notifications?project=brief", dict(url=self.hook.url, events=["config"]))
+        self.assertNotIn("last_success", self.root.get("notifications?project=brief")["targets"][0])
+        self.root.delete("projects/brief")
         wait_until(lambda: keys("confman/notified/") <= 1, SECONDS, "the progress is deleted")
 
 

@@ -6,7 +6,8 @@
  * Each region sends the events of its own writes, so its progress is local. A target's *position*
  * is the revision up to which it needs no more history. The key "confman/notified/all" has the
  * position of all targets that are not behind, so that passing over writes that concern nobody
- * takes one key. "confman/notified/ID" has the progress of one target. Pure and deterministic. */
+ * takes one key. "confman/notified/PROJECT/NAME" has the progress of one target. Pure and
+ * deterministic. */
 #pragma once
 #include "core/event/event.h"
 #include "core/project/project.h"
@@ -27,12 +28,11 @@ enum {
 
 struct notify_target {
     struct span project, name;
-    uint64_t id; /* It is random, so that a later target of the same name inherits nothing. */
     struct span kind, host;
     struct project_names environments, events; /* Empty lists mean all, and the default. */
     struct span sealed;                        /* the URL and the signing key, encrypted */
     struct span created_by;
-    int64_t created_ms;
+    int64_t created_ms; /* Its progress repeats this, so that a later namesake inherits nothing. */
 };
 
 bool notify_name_is_valid(struct span name);
@@ -86,8 +86,9 @@ struct notify_statuses {
     size_t n;
 };
 
-struct span notify_progress_key(uint64_t target_id, struct arena *arena);
-void notify_progress_write(const struct notify_progress *p, struct buf *out);
+struct span notify_progress_key(const struct notify_target *t, struct arena *arena);
+void notify_progress_write(const struct notify_target *t, const struct notify_progress *p,
+                           struct buf *out);
 /* Returns the position of the targets that are not behind, or 0 if none is stored. */
 int64_t notify_common_position(const struct kv *kv);
 bool notify_status_read(const struct kv *kv, const struct kv_version *record, struct arena *arena,

@@ -6,17 +6,18 @@
 #include "core/notify/notify.h"
 #include "wire/json/json.h"
 
-struct span notify_progress_key(uint64_t target_id, struct arena *arena)
+struct span notify_progress_key(const struct notify_target *t, struct arena *arena)
 {
-    return arena_format_span(arena, "%.*s%016llx", SPAN_ARG(keys_prefix(KEYS_NOTIFIED)),
-                             (unsigned long long)target_id);
+    return ARENA_JOIN(arena, keys_prefix(KEYS_NOTIFIED), t->project, SPAN("/"), t->name);
 }
 
-void notify_progress_write(const struct notify_progress *p, struct buf *out)
+void notify_progress_write(const struct notify_target *t, const struct notify_progress *p,
+                           struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);
     jsonw_object(&w);
+    jsonw_put_number(&w, "created_ms", t->created_ms);
     jsonw_put_number(&w, "position", p->position);
     jsonw_put_number_if_set(&w, "waiting", p->waiting);
     jsonw_put_number_if_set(&w, "success_ms", p->success_ms);
@@ -29,11 +30,14 @@ void notify_progress_write(const struct notify_progress *p, struct buf *out)
     jsonw_object_end(&w);
 }
 
-static struct notify_progress read_progress(const struct kv_version *record, struct arena *arena)
+static struct notify_progress read_progress(const struct kv *kv, const struct notify_target *t,
+                                            struct arena *arena)
 {
+    const struct kv_version *record = kv_get(kv, notify_progress_key(t, arena), 0);
     struct jdoc *v;
     struct jdoc_fault fault;
-    if (!record || jdoc_read(kv_value(record), arena, &v, &fault) != ERR_OK)
+    if (!record || jdoc_read(kv_value(record), arena, &v, &fault) != ERR_OK ||
+        jdoc_get_uint(v, "created_ms", 0) != t->created_ms)
         return (struct notify_progress){ .position = 0 };
     int64_t tell = jdoc_get_uint(v, "tell", 0), position = jdoc_get_uint(v, "position", 0);
     struct notify_progress p = { .position = position < record->mod_revision ? position : 0,
@@ -67,7 +71,7 @@ bool notify_status_read(const struct kv *kv, const struct kv_version *record, st
     struct notify_progress *p = &out->progress;
     if (!notify_target_read(record, arena, &out->target))
         return false;
-    *p = read_progress(kv_get(kv, notify_progress_key(out->target.id, arena), 0), arena);
+    *p = read_progress(kv, &out->target, arena);
     int64_t common = p->waiting ? 0 : notify_common_position(kv);
     if (p->position < common)
         p->position = common;

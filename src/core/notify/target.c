@@ -33,11 +33,8 @@ bool notify_has_target(const struct kv *kv, struct span project, struct arena *a
 void notify_target_write(const struct notify_target *t, struct buf *out)
 {
     struct jsonw w;
-    char id[16];
-    hex_encode_u64(t->id, id);
     jsonw_open(&w, out);
     jsonw_object(&w);
-    jsonw_put_text(&w, "id", span_of(id, sizeof(id)));
     jsonw_put_text(&w, "kind", t->kind);
     jsonw_put_text(&w, "host", t->host);
     jsonw_put_texts(&w, "environments", t->environments.items, t->environments.n);
@@ -81,7 +78,7 @@ bool notify_target_read(const struct kv_version *record, struct arena *arena,
         .created_ms = jdoc_get_uint(v, "created_ms", 0)
     };
     out->project = span_cut(&out->name, '/');
-    return notify_name_is_valid(out->name) && hex_parse_u64(jdoc_get_text(v, "id"), &out->id) &&
+    return notify_name_is_valid(out->name) &&
            notify_read_filter(jdoc_get(v, "environments"), arena, &out->environments) &&
            notify_read_filter(jdoc_get(v, "events"), arena, &out->events);
 }

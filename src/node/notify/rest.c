@@ -119,7 +119,6 @@ static enum err add(struct target_call *c)
     if (c->awaits_key || e != ERR_OK)
         return e;
     cipher_random(random, sizeof(random));
-    cipher_random(&t->id, sizeof(t->id));
     c->secret = to.kind == NOTIFY_WEBHOOK ? notify_make_secret(random, c->arena) : NULL;
     t->created_by = arena_copy(c->arena, c->request.user);
     t->created_ms = loop_wall_ms(n->loop);

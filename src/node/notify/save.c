@@ -1,5 +1,6 @@
 /* Stores the targets' progress. Each transaction compares and rewrites the common position, so one
  * whose outcome was unknown cannot take effect after a later one. */
+#include "base/format.h"
 #include "core/txn/txn.h"
 #include "node/notify/notify_int.h"
 
@@ -44,27 +45,23 @@ static void add_progress(struct recipient *r, struct txn *t)
     r->is_being_saved = true;
     r->saved_ms = loop_now_ms(r->node->loop);
     buf_open(&value, &r->node->alloc);
-    notify_progress_write(&r->progress, &value);
-    txn_put(t, notify_progress_key(r->target.id, t->arena), &value);
+    notify_progress_write(&r->target, &r->progress, &value);
+    txn_put(t, notify_progress_key(&r->target, t->arena), &value);
 }
 
 /* Deletes the progress of targets that are gone. */
 static void remove_orphans(struct node *n, struct txn *t)
 {
-    struct notifier *s = n->state.notifier;
     struct span prefix = keys_prefix(KEYS_NOTIFIED);
     struct kv_range_result all = notify_list_records(n->machine.kv, prefix, &n->turn);
     for (size_t i = 0; i < all.n && t->n_ops < TXN_MAX - 1; i++) {
-        uint64_t id;
-        size_t k = 0;
-        if (!hex_parse_u64(span_from(kv_key(all.items[i]), prefix.len), &id))
-            continue;
-        while (k < s->recipients.n && s->recipients.items[k]->target.id != id)
-            k++;
-        if (k == s->recipients.n)
-            txn_delete(t, kv_key(all.items[i]), SPAN_NONE);
+        struct span key = kv_key(all.items[i]);
+        struct span target =
+            ARENA_JOIN(&n->turn, keys_prefix(KEYS_TARGET), span_from(key, prefix.len));
+        if (!span_is(key, NOTIFY_POSITION_KEY) && !kv_get(n->machine.kv, target, 0))
+            txn_delete(t, key, SPAN_NONE);
     }
-    s->may_have_orphans = t->n_ops == TXN_MAX - 1;
+    n->state.notifier->may_have_orphans = t->n_ops == TXN_MAX - 1;
 }
 
 /* A position that has only passed over uninteresting writes is stored as late as possible. */
