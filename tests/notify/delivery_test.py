@@ -79,6 +79,13 @@ class OneServerTest(unittest.TestCase):
         self.restart()
         self.assertEqual(self.hook.await_name("held"), ["held"])
 
+    def test_a_clients_compaction_of_other_writes_is_no_loss(self) -> None:
+        self.start()
+        self.hook.await_name(self.write("a"))
+        for _ in range(3):
+            self.node.rest.post("/v3/kv/compaction", dict(revision=self.put_keys(1)))
+        self.assertEqual(self.hook.await_name(self.write("b")), ["a", "b"])
+
     def test_a_message_that_a_stop_cuts_off_is_sent_again(self) -> None:
         self.start()
         self.hook.open.clear()
@@ -111,7 +118,7 @@ class OneServerTest(unittest.TestCase):
         self.put_keys(20)
         wait_until(lambda: self.is_compacted(revision), SECONDS, "the event is compacted")
         self.restart()
-        self.assertEqual(self.hook.await_name("notification.lost"), ["notification.lost"])
+        self.assertEqual(self.hook.await_name(self.write("next")), ["notification.lost", "next"])
         self.assertIn("last_loss", self.await_status(state="ok", waiting=0))
 
     @pytest.mark.check

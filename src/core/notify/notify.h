@@ -63,16 +63,12 @@ struct span notify_find_bad_host(struct span list);
 
 /* ---- progress.c ---- */
 
-/* When a target is told that it has missed events. After a refusal that waits for the next event,
- * because a message of its own would only be refused again. */
-enum notify_tell { NOTIFY_TELL_NOTHING, NOTIFY_TELL_WITH_NEXT, NOTIFY_TELL_NOW };
-
 struct notify_progress {
     int64_t position;
     int64_t waiting; /* events; if there are any, the target is behind */
     int64_t success_ms, failure_ms, loss_ms;
     int64_t lost; /* events that were given up; compacted ones cannot be counted */
-    enum notify_tell tell;
+    bool tell;    /* The next message tells of the loss. */
     bool failing;
     char error[NOTIFY_ERROR_MAX]; /* of the last failure */
 };

@@ -24,7 +24,7 @@ void notify_progress_write(const struct notify_target *t, const struct notify_pr
     jsonw_put_number_if_set(&w, "failure_ms", p->failure_ms);
     jsonw_put_number_if_set(&w, "loss_ms", p->loss_ms);
     jsonw_put_number_if_set(&w, "lost", p->lost);
-    jsonw_put_number_if_set(&w, "tell", p->tell);
+    jsonw_put_bool_if_set(&w, "tell", p->tell);
     jsonw_put_bool_if_set(&w, "failing", p->failing);
     jsonw_put_text_if_set(&w, "error", span_text(p->error));
     jsonw_object_end(&w);
@@ -39,15 +39,14 @@ static struct notify_progress read_progress(const struct kv *kv, const struct no
     if (!record || jdoc_read(kv_value(record), arena, &v, &fault) != ERR_OK ||
         jdoc_get_uint(v, "created_ms", 0) != t->created_ms)
         return (struct notify_progress){ .position = 0 };
-    int64_t tell = jdoc_get_uint(v, "tell", 0), position = jdoc_get_uint(v, "position", 0);
+    int64_t position = jdoc_get_uint(v, "position", 0);
     struct notify_progress p = { .position = position < record->mod_revision ? position : 0,
                                  .waiting = jdoc_get_uint(v, "waiting", 0) & INT32_MAX,
                                  .success_ms = jdoc_get_uint(v, "success_ms", 0),
                                  .failure_ms = jdoc_get_uint(v, "failure_ms", 0),
                                  .loss_ms = jdoc_get_uint(v, "loss_ms", 0),
                                  .lost = jdoc_get_uint(v, "lost", 0) & INT32_MAX,
-                                 .tell = tell <= NOTIFY_TELL_NOW ? (enum notify_tell)tell
-                                                                 : NOTIFY_TELL_NOTHING,
+                                 .tell = jdoc_get_bool(v, "tell"),
                                  .failing = jdoc_get_bool(v, "failing") };
     struct span error = utf8_truncate(jdoc_get_text(v, "error"), sizeof(p.error) - 1);
     if (error.len)

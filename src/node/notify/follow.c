@@ -89,6 +89,7 @@ static void load_recipients(struct node *n)
     while (*old)
         close_recipient(*old++);
     s->term = n->header.term;
+    s->eventful = kv_revision(n->machine.kv);
     s->targets_changed = false;
     s->may_have_orphans = true;
 }
@@ -152,21 +153,31 @@ static void read_write(struct node *n, const struct kv_version *write)
     }
 }
 
+/* A client may compact up to its own last write, which the pass has not yet read. That is a loss
+ * only if an unread write had events. */
+static void skip_compacted(struct node *n)
+{
+    struct notifier *s = n->state.notifier;
+    int64_t compacted = kv_compact_revision(n->machine.kv);
+    for (size_t i = 0; i < s->recipients.n; i++) {
+        struct recipient *r = s->recipients.items[i];
+        if (r->is_full || r->taken >= compacted)
+            continue;
+        if (r->taken < s->eventful)
+            recipient_note_loss(r, 0);
+        r->taken = compacted;
+    }
+}
+
 /* Moves the pass to the first revision that a target needs. Returns false if none needs any. */
 static bool place_cursor(struct node *n)
 {
     struct notifier *s = n->state.notifier;
-    int64_t compacted = kv_compact_revision(n->machine.kv), from = INT64_MAX;
-    for (size_t i = 0; i < s->recipients.n; i++) {
-        struct recipient *r = s->recipients.items[i];
-        if (r->is_full)
-            continue;
-        if (r->taken < compacted) {
-            recipient_note_loss(r, 0, NOTIFY_TELL_NOW);
-            r->taken = compacted;
-        }
-        from = r->taken < from ? r->taken : from;
-    }
+    int64_t from = INT64_MAX;
+    skip_compacted(n);
+    for (size_t i = 0; i < s->recipients.n; i++)
+        if (!s->recipients.items[i]->is_full && s->recipients.items[i]->taken < from)
+            from = s->recipients.items[i]->taken;
     if (from == s->scanned || from == INT64_MAX)
         return from == s->scanned;
     for (size_t i = 0; i < s->recipients.n; i++)
@@ -242,8 +253,14 @@ void notifier_wake(struct node *n, int64_t at_ms)
 static void on_changed(struct node *n, const struct machine_done *d)
 {
     struct notifier *s = n->state.notifier;
-    for (size_t i = 0; s->term && i < d->n_own; i++)
-        s->targets_changed |= span_starts(kv_key(d->own[i].now), keys_prefix(KEYS_TARGET));
+    if (s->scanned < kv_compact_revision(n->machine.kv))
+        skip_compacted(n); /* This write's events must not count as compacted. */
+    for (size_t i = 0; s->term && i < d->n_own; i++) {
+        struct span key = kv_key(d->own[i].now);
+        s->targets_changed |= span_starts(key, keys_prefix(KEYS_TARGET));
+        if (event_key_has_events(key))
+            s->eventful = d->own[i].now->mod_revision;
+    }
     if (s->recipients.n || s->targets_changed)
         notifier_wake(n, loop_now_ms(n->loop) + GATHER_MS);
 }

@@ -69,6 +69,7 @@ struct notifier {
     VEC(struct recipient *) recipients; /* in the order of their keys; empty on a follower */
     int64_t scanned; /* the last revision that was read whole; -1 forces a new start */
     struct kv_cursor cursor;
+    int64_t eventful; /* No later revision has an event. */
     bool may_have_orphans;
     int64_t next_save_ms;
     size_t turns; /* rotates which targets are saved first */
@@ -85,7 +86,7 @@ void notifier_wake(struct node *n, int64_t at_ms);
 struct notify_item notifier_make_item(struct node *n, const struct event *e, struct span id);
 void recipient_add_event(struct recipient *r, const struct event *e, struct span id);
 void recipient_forget_after(struct recipient *r, int64_t revision);
-void recipient_note_loss(struct recipient *r, int64_t events, enum notify_tell tell);
+void recipient_note_loss(struct recipient *r, int64_t events);
 /* Starts the next message, if it is time. */
 void recipient_send(struct recipient *r);
 int64_t recipient_position(const struct recipient *r);

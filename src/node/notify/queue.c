@@ -139,11 +139,11 @@ int64_t recipient_count_waiting(const struct recipient *r)
 
 /* ---- sending ---- */
 
-void recipient_note_loss(struct recipient *r, int64_t events, enum notify_tell tell)
+void recipient_note_loss(struct recipient *r, int64_t events)
 {
     r->progress.lost += events;
     r->progress.loss_ms = loop_wall_ms(r->node->loop);
-    r->progress.tell = tell;
+    r->progress.tell = true;
     r->is_unsaved = true;
     r->node->metrics.notifications_lost++;
     slog(SLOG_WARN, "a target of notifications misses events", "target=%s cause=%s",
@@ -164,17 +164,15 @@ static void note_failure(struct recipient *r, const struct send_result *result, 
     while (old < count_up_to(r, r->taken) && replica_clock_is_trusted(r->node) &&
            r->queue.items[old]->at_ms < now_ms - NOTIFY_GIVE_UP_MS)
         old++;
-    bool gives_up = result->refused && ++r->refusals == NOTIFY_REFUSALS_MAX;
-    if (gives_up && old < r->batch)
-        old = r->batch;
-    if (old)
-        recipient_note_loss(r, remove_events(r, 0, old), NOTIFY_TELL_WITH_NEXT);
-    if (p->tell && (gives_up || p->loss_ms < now_ms - NOTIFY_GIVE_UP_MS))
-        p->tell = NOTIFY_TELL_WITH_NEXT;
-    if (gives_up)
-        r->failures = r->refusals = 0;
-    if (old)
+    if (result->refused && ++r->refusals == NOTIFY_REFUSALS_MAX) {
+        old = old > r->batch ? old : r->batch;
+        r->failures = 0;
+    }
+    if (old) {
+        recipient_note_loss(r, remove_events(r, 0, old));
         r->batch = 0;
+        r->refusals = 0;
+    }
 }
 
 static void on_sent(void *context, const struct send_result *result)
@@ -190,7 +188,7 @@ static void on_sent(void *context, const struct send_result *result)
         r->failures = r->refusals = 0;
         r->progress.success_ms = loop_wall_ms(n->loop);
         if (r->told_ms == r->progress.loss_ms)
-            r->progress.tell = NOTIFY_TELL_NOTHING;
+            r->progress.tell = false;
         n->metrics.notifications_sent++;
     } else {
         int64_t backoff_ms = backoff_nth_delay_ms(r->failures, PAUSE_FIRST_MS, NOTIFY_PAUSE_MAX_MS);
@@ -227,14 +225,14 @@ void recipient_send(struct recipient *r)
     struct node *n = r->node;
     const struct notify_progress *p = &r->progress;
     size_t ready = count_up_to(r, r->taken), count = 0;
-    if (r->sending || (!ready && p->tell != NOTIFY_TELL_NOW))
+    if (r->sending || !ready)
         return;
     if (loop_now_ms(n->loop) < r->next_ms) {
         notifier_wake(n, r->next_ms);
         return;
     }
     /* A webhook's retry has the same body, and so the same ID. */
-    size_t room = NOTIFY_WEBHOOK_EVENTS_MAX - (p->tell != NOTIFY_TELL_NOTHING);
+    size_t room = NOTIFY_WEBHOOK_EVENTS_MAX - p->tell;
     if (!is_kind(r, NOTIFY_WEBHOOK))
         r->batch = ready;
     else if (!r->batch)
