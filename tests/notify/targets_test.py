@@ -44,7 +44,7 @@ class Case(ProjectTest):
     def await_status(self, **wanted: Any) -> dict[str, Any]:
         def matches() -> Any:
             target = self.shop.rest["viewer"].get(TARGETS)["targets"][0]
-            return all(target[k] == v for k, v in wanted.items()) and target
+            return all(target.get(k) == v for k, v in wanted.items()) and target
         return wait_until(matches, SECONDS, "the target has %r" % wanted)
 
 
@@ -227,7 +227,7 @@ class DeliveryTest(Case):
         posts = self.hook.posts
         self.assertGreater(posts[1].at - posts[0].at, 0.9)
         self.assertEqual(len({post.headers["webhook-id"] for post in posts}), 1)
-        self.assertIn("500", self.await_status(state="ok", waiting=0)["error"])
+        self.await_status(state="ok", waiting=0, error="the target answered with status 500")
 
     def test_a_refusal_is_shown_and_blocks_nothing(self) -> None:
         self.add(events=["config"])
@@ -238,9 +238,11 @@ class DeliveryTest(Case):
         self.assertIn("confman project notify test shop webhook",
                       json.dumps(self.root.get("doctor")))
         self.hook.status = 200
+        self.owner.post("notifications/webhook:test?project=shop")
+        self.assertEqual(self.await_status(lost=1)["state"], "ok")
         self.assertEqual(self.hook.await_name(self.write("next")),
-                         ["notification.lost", "shop/next"])
-        self.assertEqual(self.hook.await_name(self.write("last"))[2:], ["shop/last"])
+                         ["webhook", "notification.lost", "shop/next"])
+        self.assertEqual(self.hook.await_name(self.write("last"))[3:], ["shop/last"])
 
     @pytest.mark.check
     def test_a_hanging_target_holds_up_nobody_and_misses_nothing(self) -> None:

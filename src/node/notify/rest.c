@@ -18,6 +18,7 @@ struct target_call {
     bool awaits_key; /* The pending write only creates the key that encrypts URLs. */
     struct sending *test;
     struct send_result *tested;
+    int64_t tested_created_ms; /* identifies the target, which may be replaced meanwhile */
 };
 
 #define FAIL(c, e, ...) ((c)->detail = arena_format((c)->arena, __VA_ARGS__), (e))
@@ -157,22 +158,46 @@ static enum err start_test(struct target_call *c, const struct kv_version *recor
                        .actor = c->request.user };
     struct notify_item item = notifier_make_item(
         n, &e, arena_format_span(&n->turn, "test-%016llx", (unsigned long long)loop_random()));
+    c->tested_created_ms = t.created_ms;
     c->test = sending_start(n, POOL_TESTS, &t, (struct notify_message){ .items = &item, .n = 1 },
                             on_tested, c);
     return ERR_OK;
 }
 
+/* A target whose events were given up would otherwise count as failing until its next event. While
+ * events wait, their next attempt decides. */
+static void finish_test(struct target_call *c, const struct kv_version *record)
+{
+    const struct kv *kv = c->node->machine.kv;
+    struct txn t = { .arena = c->arena };
+    struct notify_status s;
+    struct buf value;
+    if (!notify_status_read(kv, record, c->arena, &s) || !s.progress.failing ||
+        s.progress.waiting || s.target.created_ms != c->tested_created_ms) {
+        call_audit_no_op_write(&c->request);
+        answer(c);
+        return;
+    }
+    struct span key = notify_progress_key(&s.target, c->arena);
+    s.progress.failing = false;
+    buf_open(&value, &c->node->alloc);
+    notify_progress_write(&s.target, &s.progress, &value);
+    txn_require_unchanged(&t, kv, key);
+    txn_put(&t, key, &value);
+    struct request r = txn_to_request(&t, true);
+    r.reserve = (struct request_reserve){ RESERVE_LOGIN, true };
+    call_commit(&c->request, &r);
+}
+
 static enum err test(struct target_call *c, const struct kv_version *record)
 {
     enum err e = c->test || c->tested ? ERR_OK : start_test(c, record);
-    if (c->test) {
+    if (c->test)
         call_suspend(&c->request, 0);
-    } else if (c->tested && !c->tested->accepted) {
+    else if (c->tested && !c->tested->accepted)
         e = FAIL(c, ERR_TARGET_FAILED, "the test has failed: %s", c->tested->error);
-    } else if (c->tested) {
-        call_audit_no_op_write(&c->request);
-        answer(c);
-    }
+    else if (c->tested)
+        finish_test(c, record);
     return e;
 }
 
