@@ -129,18 +129,21 @@ class OneServerTest(unittest.TestCase):
         self.node.cli.run("snapshot", "save", backup).check_returncode()
         self.assertRegex(self.node.cli.run("snapshot", "verify", backup, "--seal-key",
                                            self.node.key_file).stdout, "notification_urls +1")
-        for options in (["--copy"], []):
+        told = []
+        for options in (["--copy"], [], ["--bump-revision", "0"]):
             self.node.kill()
             shutil.rmtree(self.node.data)
             self.node.cli.run("snapshot", "restore", backup, "--data-dir", self.node.data,
                               *options).check_returncode()
             self.hook.status = 200
             self.node.start()
-            if options:
+            if "--copy" in options:
                 self.write("copied")
                 answer = self.node.rest.expect(502, "POST", "notifications/webhook:test")
                 self.assertIn("test copy", answer.text)
-        self.assertEqual(self.hook.await_name(self.write("new")), ["new"])
+            else:
+                told.append(self.write("new%d" % len(told)))
+                self.assertEqual(self.hook.await_name(told[-1]), told)
 
 
 @pytest.mark.cluster

@@ -34,8 +34,8 @@ static void close_recipients(struct node *n)
     s->scanned = -1;
 }
 
-/* The cluster that the backup came from has told of its events. A restore skips revisions unless it
- * is asked not to, and the new events then begin at the compacted revision. */
+/* The cluster that the backup came from has told of its events. A restored member starts at the
+ * backup's revision, and one that has joined since then finds it compacted. */
 static void skip_restored_events(struct recipient *r)
 {
     const struct kv *kv = r->node->machine.kv;
@@ -43,7 +43,9 @@ static void skip_restored_events(struct recipient *r)
     if (!node_was_restored_after(r->node, r->target.created_ms) ||
         (saved && !node_was_restored_after(r->node, kv_updated_ms(saved))))
         return;
-    r->taken = r->taken < kv_compact_revision(kv) ? kv_compact_revision(kv) : kv_revision(kv);
+    int64_t first = r->node->state.notifier->first_revision;
+    first = first > kv_compact_revision(kv) ? first : kv_compact_revision(kv);
+    r->taken = r->taken > first ? r->taken : first;
     r->is_unsaved = true;
 }
 
@@ -296,6 +298,7 @@ static bool open_notifier(struct node *n)
 static bool begin_notifier(struct node *n)
 {
     char why[PARAM_WHY_MAX];
+    n->state.notifier->first_revision = kv_revision(n->machine.kv);
     if (notifier_check_settings(n, &n->params, why))
         return true;
     slog(SLOG_ERROR, "notifications", "error=%s", slog_quote(why));

@@ -64,6 +64,7 @@ struct notifier {
     atomic_bool stop;
     struct loop_timer timer;
     bool is_due, targets_changed;
+    int64_t first_revision; /* of the state with which this member has started */
 
     uint64_t term;                      /* in which the recipients were loaded */
     VEC(struct recipient *) recipients; /* in the order of their keys; empty on a follower */
