@@ -129,8 +129,8 @@ class OneServerTest(unittest.TestCase):
         self.node.cli.run("snapshot", "save", backup).check_returncode()
         self.assertRegex(self.node.cli.run("snapshot", "verify", backup, "--seal-key",
                                            self.node.key_file).stdout, "notification_urls +1")
-        told = []
-        for options in (["--copy"], [], ["--bump-revision", "0"]):
+        told: list[str] = []
+        for options in (("--copy",), (), ("--bump-revision", "0")):
             self.node.kill()
             shutil.rmtree(self.node.data)
             self.node.cli.run("snapshot", "restore", backup, "--data-dir", self.node.data,
