@@ -1,6 +1,7 @@
 """A search of the audit log covers all kept files, or says what it could not search."""
 import datetime
 import json
+import os
 import pathlib
 from collections.abc import Iterator
 
@@ -60,10 +61,11 @@ def test_a_file_that_cannot_be_searched_is_named(node: Node, tmp_path: pathlib.P
         assert numbers == [0]
         return error
     middle = tmp_path / "audit.2"
-    middle.write_text("x" * 1000000)
-    assert "audit.2 is damaged" in gap()
+    for size in 1000000, 100:
+        middle.write_text("x" * size)
+        assert "audit.2 is damaged" in gap()
     middle.rename(tmp_path / "audit.2.gz")
-    assert "audit.2 is compressed" in gap()
+    assert "audit.2.gz is compressed" in gap()
     (tmp_path / "audit.2.gz").unlink()
     assert "followed audit.3 is missing" in gap()
     middle.mkdir()
@@ -84,3 +86,18 @@ def test_a_lowered_number_of_files_leaves_no_hole(node: Node, tmp_path: pathlib.
     numbers, error = found(node, 3, "old/", "--since", "2020-01-01T00:00:01Z")
     assert numbers in ([], list(range(2 * PER_FILE, 3 * PER_FILE))[::-1])
     assert "kept files begin at" in error
+
+
+def test_files_with_a_date_are_searched_in_order(node: Node, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "audit.2").rename(tmp_path / "audit-20200102")
+    (tmp_path / "audit.3").rename(tmp_path / "audit.2")
+    (tmp_path / "audit.2019-12-31").write_text("cut off\n" + record(-1))
+    (tmp_path / "audit-2").write_text(record(-2))       # It is another member's.
+    assert found(node, 0, "old/") == (list(range(-1, 3 * PER_FILE))[::-1], "")
+    assert "kept files begin at 2019-12-31" in found(
+        node, 3, "old/0", "--since", "2019-01-01T00:00:00Z")[1]
+    packed = tmp_path / "audit-20191230.lz4"
+    packed.write_bytes(b"\x04")
+    os.utime(packed, (0, 0))
+    assert "audit-20191230.lz4 is compressed" in found(node, 3, "old/0")[1]
+    assert found(node, 0, "old/0", "--since", "2020-01-01T00:00:00Z") == ([0], "")

@@ -1,5 +1,6 @@
 /* audit_int: the state of the audit log's file and of its searches. */
 #pragma once
+#include "base/vec.h"
 #include "base/buf.h"
 #include "base/vec.h"
 #include "io/file/outlet.h"
@@ -70,3 +71,20 @@ enum err audit_search_own_log(struct node *n, const struct audit_query *query, a
 
 bool audit_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void audit_stop_waiting_for_members(struct node *n);
+
+/* ---- files.c ---- */
+
+struct audit_file {
+    const char *path, *name;
+    long number; /* 0 for the current file, and for one with a date */
+    bool is_dated, is_compressed;
+    struct span begins; /* the time of its first record; empty if that cannot be read */
+    struct span place;  /* what it is sorted by: `begins`, or else the time of its last change */
+};
+struct audit_files {
+    struct audit_file *items;
+    size_t n, cap;
+};
+/* Appends the current file, and then the rotated ones, newest first. `out` is a VEC on the arena's
+ * allocator. Returns false if the folder cannot be listed. */
+bool audit_list_files(const char *path, struct arena *arena, struct audit_files *out);

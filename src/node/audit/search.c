@@ -10,7 +10,7 @@
 #include "node/audit/audit_int.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { BLOCK_BYTES = 256 << 10, FIRST_LINE_BYTES = 32 << 10 };
+enum { BLOCK_BYTES = 256 << 10 };
 
 /* The worker thread owns this struct from audit_search_own_log until the search is done. */
 struct audit_search {
@@ -28,9 +28,8 @@ struct audit_search {
     struct buf gap;  /* says what could not be searched */
     uint64_t looked; /* bytes of the lines before `until` */
     int64_t found;
-    bool over;
+    bool over, has_records; /* The second is about the current file. */
     char seen[32], told[32]; /* timestamps of the last examined line and the last match */
-    char oldest[32];         /* the time of the first line of the last file that had one */
     const char *last;        /* all lines from this time onward have been examined */
 };
 
@@ -160,6 +159,7 @@ static void examine_line(struct audit_search *s, struct span line)
     const struct audit_query *q = s->ask;
     const struct jdoc *v = read_line(s, line);
     struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
+    s->has_records = s->has_records || time.len;
     if (time.len && q->until.len && span_compare(time, q->until) >= 0)
         return;
     s->looked += line.len;
@@ -236,22 +236,6 @@ static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end
     return ERR_OK;
 }
 
-/* Notes the time at which the file begins, and sets *end to 0 if all of it is too new. */
-static enum err read_first_line(struct audit_search *s, struct file *f, uint64_t *end)
-{
-    size_t n = *end > FIRST_LINE_BYTES ? FIRST_LINE_BYTES : (size_t)*end;
-    buf_reset(&s->block);
-    enum err e = n ? file_read(f, 0, buf_room(&s->block, n), n) : ERR_OK;
-    struct span start = span_of(s->block.data, n);
-    const struct jdoc *v = n && e == ERR_OK ? read_line(s, span_cut(&start, '\n')) : NULL;
-    struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
-    if (time.len)
-        copy_time(s->oldest, time);
-    if (s->ask->until.len && span_compare(time, s->ask->until) >= 0)
-        *end = 0;
-    return e;
-}
-
 /* Returns the buffer to which the caller appends one more reason. */
 static struct buf *add_gap(struct audit_search *s)
 {
@@ -267,8 +251,7 @@ static enum err search_file(struct audit_search *s, const char *path)
     if (e != ERR_OK)
         return e;
     e = file_size(f, &end);
-    if (e == ERR_OK)
-        e = read_first_line(s, f, &end);
+    s->has_records = !end;
     if (e == ERR_OK)
         e = skip_newer(s, f, &end);
     buf_reset(&s->tail);
@@ -290,50 +273,53 @@ static enum err search_file(struct audit_search *s, const char *path)
     return e;
 }
 
-/* logrotate may have compressed the file. */
-static bool is_compressed(const char *path)
+static bool has_number(const struct audit_files *all, long number)
 {
-    static const char *const endings[] = { "gz", "xz", "zst", "bz2" };
-    for (size_t i = 0; i < sizeof(endings) / sizeof(*endings); i++) {
-        char name[PARAM_TEXT_MAX + 32];
-        struct file *f;
-        snprintf(name, sizeof(name), "%s.%s", path, endings[i]);
-        enum err e = file_open(name, FILE_CACHED, &f);
-        if (e == ERR_OK)
-            file_close(f);
-        if (e != ERR_NOT_FOUND)
+    for (size_t i = 0; i < all->n; i++)
+        if (all->items[i].number == number)
             return true;
-    }
     return false;
 }
 
-/* Files beyond the number that is kept now are searched too, as long as they follow each other. */
+/* Returns why the file could not be searched, or NULL. The current file may be missing, because
+ * it is being rotated, and may have nothing but a line that a crash has cut off. */
+static const char *try_file(struct audit_search *s, const struct audit_file *f)
+{
+    bool is_current = f->path == s->path;
+    if (f->is_compressed)
+        return "is compressed";
+    if (s->ask->until.len && span_compare(f->begins, s->ask->until) >= 0)
+        return NULL;
+    enum err e = search_file(s, f->path);
+    if (e == ERR_CORRUPT || (e == ERR_OK && !s->has_records && !is_current))
+        return "is damaged";
+    return e == ERR_OK || (e == ERR_NOT_FOUND && is_current) ? NULL : "cannot be read";
+}
+
 static void run_search(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
-    int oldest = 0; /* the highest number that a file has */
-    for (int i = 0; (i <= s->files || oldest == i - 1) && !s->over; i++) {
-        char path[PARAM_TEXT_MAX + 16];
-        snprintf(path, sizeof(path), i ? "%s.%d" : "%s", s->path, i);
-        const char *name = strrchr(s->path, '/') ? strrchr(path, '/') + 1 : path;
-        enum err e = search_file(s, path);
-        if (e == ERR_NOT_FOUND && !is_compressed(path))
-            continue;
-        if (i > oldest + 1)
-            buf_format(add_gap(s), "the file that followed %s is missing", name);
-        if (e != ERR_OK)
-            buf_format(add_gap(s), "%s %s", name,
-                       e == ERR_NOT_FOUND ? "is compressed"
-                       : e == ERR_CORRUPT ? "is damaged"
-                                          : "cannot be read");
-        /* An error in the folder would repeat for every number. */
-        if (e != ERR_OK && i > s->files)
-            return;
-        oldest = i;
+    struct audit_files all = { 0 };
+    struct span oldest = SPAN_NONE;
+    struct arena names;
+    bool may_have_deleted = false; /* The server deletes nothing until its last number is in use. */
+    arena_open(&names, &s->heap);
+    bool is_listed = audit_list_files(s->path, &names, &all);
+    for (const struct audit_file *f = all.items; f < all.items + all.n && !s->over; f++) {
+        const char *problem = try_file(s, f);
+        if (f->number > 1 && !has_number(&all, f->number - 1))
+            buf_format(add_gap(s), "the file that followed %s is missing", f->name);
+        if (problem)
+            buf_format(add_gap(s), "%s %s", f->name, problem);
+        oldest = f->begins.len ? f->begins : oldest;
+        may_have_deleted = may_have_deleted || f->is_dated || f->number >= s->files;
     }
-    /* Until the last number is in use, no rotation has deleted anything. */
-    if (!s->over && s->ask->since.len && oldest >= s->files && s->oldest[0])
-        buf_format(add_gap(s), "its kept files begin at %s", s->oldest);
+    if (!s->over && !is_listed)
+        buf_text(add_gap(s), "the folder of its log cannot be listed");
+    if (!s->over && s->ask->since.len && may_have_deleted && oldest.len)
+        buf_format(add_gap(s), "its kept files begin at %.*s", SPAN_ARG(oldest));
+    VEC_CLOSE(&all, &s->heap);
+    arena_close(&names);
 }
 
 /* ---- requests and results ---- */
