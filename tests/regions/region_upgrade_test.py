@@ -6,6 +6,8 @@ import threading
 
 import pytest
 
+from lib.backups import confman, save
+from lib.node import Node
 from lib.region_secrets import Readable, encrypt, put, rotate_all, take_home, transit
 from lib.regions import PATIENCE, Federation, eventually
 from lib.release import RELEASES
@@ -167,6 +169,10 @@ def test_the_home_is_finalized_last() -> None:
         refused = eu.ask("POST", "cluster/finalize")
         assert refused.status == 409 and "region us is not" in refused.json["detail"]
         assert eu.get("cluster")["level"] == 32
+        copy = Node(args=["--hold-level", "32"])    # It cannot ask the other region.
+        confman("snapshot", "restore", save(eu.door, "a.snap"), "--data-dir", copy.data, "--copy")
+        with copy:
+            assert copy.rest.post("cluster/finalize", None)["level"] == 33
         for region in us, eu:
             assert region.do("POST", "cluster/finalize").json["level"] == 33
         eventually(lambda: us.get("cluster")["migrated"], "the migration has arrived")

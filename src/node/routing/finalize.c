@@ -78,12 +78,15 @@ static void on_region_status(struct routing_call_state *x)
                                                : "does not answer; start it, or remove it"));
 }
 
-/* In the home region, asks the next region for its version. Returns false if none is left. */
+/* In the home region, asks the next region for its version. Returns false if none is left. A test
+ * copy reaches no region, and its records reach none either. */
 static bool ask_next_region(struct call *call, struct finalization *f)
 {
     const struct regions *regions = call->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
-    while (t && replica_is_in_config_home_region(call->node) && f->n_asked < t->n_regions) {
+    if (!t || !replica_is_in_config_home_region(call->node) || node_is_copy(call->node))
+        return false;
+    while (f->n_asked < t->n_regions) {
         f->asked = arena_copy(&call->arena, t->regions[f->n_asked++].name);
         if (!span_equal(f->asked, regions_local_name(regions))) {
             forward_get(call, f->asked, "/v1/regions", on_region_status);
