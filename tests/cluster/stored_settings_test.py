@@ -213,9 +213,14 @@ def test_credentials_stay_where_they_are(tmp_path: pathlib.Path, hosts: list[str
             raw_put(node, KEY + name, json.dumps(dict(value=other)).encode())
             assert own(node, name) == (issuer, "option")
             change(node, "set", name + "=" + issuer)
-        change(node, "set", "rollout-hooks=a=https://u:hunter2@%s/hunter2?t=hunter2" % hosts[0])
+        for word in ("rollout-hooks=a=https://u:hunter2@%s", "rollout-metrics=https://hunter2@%s",
+                     "rollout-hooks=a=https://ci,b=https://%s/?token=hunter2",
+                     "backup-url=s3://b/c?endpoint=https://u:hunter2@%s"):
+            said = refusal(node, "set", word % hosts[0])
+            assert "not encrypted; set it in each member's file" in said and "hunter2" not in said
+        change(node, "set", "rollout-hooks=a=https://%s/hunter2?job=1" % hosts[0])
         shown = own(node, "rollout-hooks")[0]
-        assert shown == "a=https://*@%s/*" % hosts[0]
+        assert shown == "a=https://%s/*" % hosts[0]
         assert "give the whole URL" in refusal(node, "set", "rollout-hooks=" + shown)
         answers = [node.rest.ask("GET", path).text
                    for path in ("settings?all=true", "settings/history", "timeline", "audit")]
@@ -237,6 +242,36 @@ def test_a_malformed_record_stops_nothing_and_can_be_repaired(node: Node) -> Non
     change(node, "set", "history-keep=3")
     change(node, "unset", *set(records) - {"history-keep"})
     assert "history-keep\t3\tcluster" in node.cli.must("settings")
+
+
+@pytest.mark.parametrize("record", [b"{", json.dumps(dict(value="a=" + "b" * 5000)).encode()],
+                         ids=["malformed", "invalid"])
+def test_an_issuer_is_not_used_without_its_rule(node: Node, hosts: list[str],
+                                                record: bytes) -> None:
+    change(node, "set", "oidc-issuer=https://" + hosts[0], "oidc-client-id=c", "oidc-require=a=b")
+    raw_put(node, KEY + "oidc-require", record)
+    assert own(node, "oidc-issuer") == ("", "default")
+    change(node, "set", "oidc-require=a=c")
+    assert own(node, "oidc-issuer")[1] == "cluster"
+
+
+def test_unsetting_a_limit_does_not_stop_all_writes() -> None:
+    with Node(args=["--quota-backend-bytes", "1MiB"]) as node:
+        change(node, "set", "quota-backend-bytes=1GiB")
+        raw_put(node, "large", b"x" * 1200000)
+        assert "would stop all writes" in refusal(node, "unset", "quota-backend-bytes")
+
+
+def test_a_file_whose_credential_would_go_elsewhere_fails_the_check(
+        node: Node, tmp_path: pathlib.Path, hosts: list[str]) -> None:
+    file, headers = tmp_path / "confman.yaml", str(tmp_path / "headers")
+    write_private(headers, "x-key: one\n")
+    change(node, "set", "rollout-metrics=https://" + hosts[0])
+    text = "rollout-metrics: https://%s\nrollout-metrics-headers-file: %s\n"
+    file.write_text(text % (hosts[0], headers))
+    node.cli.must("settings", "check", file)
+    file.write_text(text % (hosts[1], headers))
+    assert "to a new address" in refusal(node, "check", str(file))
 
 
 @pytest.mark.parametrize("limit", ["store-bytes-max", "quota-backend-bytes"])

@@ -73,8 +73,9 @@ enum err param_check_address(const struct params *p, const struct param *row, co
 const char *param_hide_credentials(const struct param *row, const char *value, struct arena *arena);
 /* Reduces each URL in a text to its scheme and host. */
 const char *param_hide_url_details(const char *text, struct arena *arena);
-/* True if the value looks like a result of param_hide_credentials. */
-bool param_has_hidden_part(const struct param *row, const char *value);
+/* Returns why a URL in the value must not be stored, as the rest of a sentence, or NULL. */
+const char *param_explain_unfit_url(const struct param *row, const char *value,
+                                    struct arena *arena);
 
 /* ---- param_file.c ---- */
 

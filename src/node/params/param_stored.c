@@ -109,7 +109,20 @@ const char *param_hide_credentials(const struct param *row, const char *value, s
                : redact_urls_into_arena(span_text(value), arena);
 }
 
-bool param_has_hidden_part(const struct param *row, const char *value)
+const char *param_explain_unfit_url(const struct param *row, const char *value, struct arena *arena)
 {
-    return strstr(row->unit, "url") && (strstr(value, "/*") || strstr(value, "?*"));
+    if (!strstr(row->unit, "url"))
+        return NULL;
+    if (strstr(value, "/*") || strstr(value, "?*"))
+        return "has a * in place of a part that is never shown; give the whole URL";
+    bool has_credential = strchr(value, '@') != NULL;
+    /* The query of backup-url has only a region and an endpoint, whose names may be anything. */
+    for (struct span list = span_text(value);
+         list.len && row != &param_table[PARAM_ROW_backup_url];) {
+        struct span url = span_cut(&list, ',');
+        has_credential = has_credential || !span_is(url, redact_url_if_sensitive(url, arena));
+    }
+    return has_credential ? "has a user, a password or a token in a URL, and stored settings are "
+                            "not encrypted; set it in each member's file, and restart the members"
+                          : NULL;
 }

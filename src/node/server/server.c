@@ -14,6 +14,7 @@
 #include "node/audit/audit.h"
 #include "node/offline/offline.h"
 #include "node/host/host.h"
+#include "node/params/param_int.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
 #include "node/call/call.h"
@@ -408,11 +409,25 @@ static bool read_for_check(struct params *p, int argc, char **argv, char *why)
            check_metrics(p, why);
 }
 
+/* The first argument names the file, and the others are the values that the cluster stores. */
+static bool check_addresses(const struct params *p, char **argv, char *why)
+{
+    static struct params own;
+    char value[PARAM_TEXT_MAX];
+    bool good = param_read(&own, 1, argv, why) == ERR_OK;
+    for (const struct param *row = param_table; good && row < param_table + PARAM_COUNT; row++) {
+        param_format_value(&own, row, value);
+        good = param_check_address(p, row, value, why) == ERR_OK;
+    }
+    return good;
+}
+
 int node_check_file(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX], unused[SLOG_WHY_MAX];
-    bool good = read_for_check(&params, argc, argv, why);
+    bool good = read_for_check(&params, argc, argv, why) &&
+                (argc < 2 || check_addresses(&params, argv, why));
     slog_set_level(SLOG_ERROR);
     CHECK(slog_open("json", "stdout", unused));
     good = good ? server_check_file(&params) : slog_failure("settings", why);

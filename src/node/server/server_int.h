@@ -28,9 +28,9 @@ extern const struct http_api server_http_apis[];
 
 void server_register_subsystems(struct node *n);
 void server_shutdown_tick(struct node *n); /* called every second during shutdown */
+bool server_check_log_level(struct node *n, const struct params *p, char *why);
 /* Creates a node that has neither data nor sockets. If a setting is invalid, logs the error and
  * returns NULL. */
-bool server_check_log_level(struct node *n, const struct params *p, char *why);
 struct node *server_open_subsystems(const struct params *p);
 /* Runs the startup checks without starting the server. Returns false if the member would fail to
  * start or unseal. The process must exit afterwards. */

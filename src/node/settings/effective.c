@@ -12,9 +12,11 @@ struct resolution {
     struct node *node;
     struct arena *arena;
     struct params *params;
-    const char *wanted[PARAM_COUNT]; /* NULL if nothing is stored */
+    const char *wanted[PARAM_COUNT]; /* NULL if nothing is stored; may be `malformed` */
     struct setting_ignored *ignored;
 };
+
+static const char malformed[] = "(malformed)"; /* It is recognized by its address. */
 
 static void set_local(const struct settings *s, struct params *p, size_t i)
 {
@@ -50,41 +52,39 @@ static void read_stored(struct resolution *r)
     for (size_t i = 0; i < keys.n; i++) {
         struct setting_record record = setting_read_record(keys.items[i], r->arena);
         const struct param *row = setting_find_storable(record.name, why);
-        if (record.is_malformed)
-            ignore(r, arena_text(r->arena, record.name), "its record is malformed");
-        else if (row)
-            r->wanted[row - param_table] = record.value;
-        else if (record.value)
+        if (row)
+            r->wanted[row - param_table] = record.is_malformed ? malformed : record.value;
+        else if (record.value || record.is_malformed)
             ignore(r, arena_text(r->arena, record.name), "this release cannot store this setting");
     }
 }
 
-static bool is_usable(struct resolution *r, const struct param *first, char *why)
+/* Puts the stored values of these rows into r->params, and checks them. */
+static bool try_values(struct resolution *r, const size_t *rows, size_t n, char *why)
 {
-    const struct settings *s = r->node->state.settings;
-    for (const struct param *row = first; row < param_table + PARAM_COUNT; row++)
-        if (r->wanted[row - param_table] && param_is_related(row, first) &&
-            param_check_address(r->params, row, s->local[row - param_table], why) != ERR_OK)
+    for (size_t i = 0; i < n; i++) {
+        const struct param *row = &param_table[rows[i]];
+        if (r->wanted[rows[i]] == malformed)
+            return param_reject(why, "the record of %s is malformed", row->name);
+        if (param_set_value(r->params, row, r->wanted[rows[i]], "settings", why) != ERR_OK ||
+            param_check_address(r->params, row, r->node->state.settings->local[rows[i]], why) !=
+                ERR_OK)
             return false;
-    return param_check_related(r->params, first, why) == ERR_OK &&
+    }
+    return param_check_related(r->params, &param_table[rows[0]], why) == ERR_OK &&
            subsystems_check_settings(r->node, r->params, why);
 }
 
 /* Related settings are used together or not at all. Some are valid only together, and an issuer
  * without its oidc-require would admit more people than anybody has allowed. */
-static void add_related(struct resolution *r, const struct param *first)
+static void add_related(struct resolution *r, size_t first)
 {
     char why[PARAM_WHY_MAX];
-    size_t rows[PARAM_COUNT], n = 0;
-    for (size_t i = (size_t)(first - param_table); i < PARAM_COUNT; i++) {
-        if (!r->wanted[i] || !param_is_related(&param_table[i], first))
-            continue;
-        if (param_set_value(r->params, &param_table[i], r->wanted[i], "settings", why) == ERR_OK)
+    size_t rows[PARAM_COUNT] = { first }, n = 1;
+    for (size_t i = first + 1; i < PARAM_COUNT; i++)
+        if (r->wanted[i] && param_is_related(&param_table[i], &param_table[first]))
             rows[n++] = i;
-        else
-            ignore(r, param_table[i].name, why);
-    }
-    bool usable = is_usable(r, first, why);
+    bool usable = try_values(r, rows, n, why);
     for (size_t i = 0; i < n; i++) {
         r->params->sources[rows[i]] = FROM_CLUSTER;
         if (usable)
@@ -102,7 +102,7 @@ static void resolve(struct resolution *r)
         for (size_t k = 0; k < i && is_first; k++)
             is_first = !r->wanted[k] || !param_is_related(&param_table[k], &param_table[i]);
         if (is_first)
-            add_related(r, &param_table[i]);
+            add_related(r, i);
     }
 }
 
@@ -114,7 +114,7 @@ static const char *check_space(const struct resolution *r, const struct param *r
                     : row == &param_table[PARAM_ROW_quota_backend_bytes]
                         ? r->params->quota_backend_bytes
                         : 0;
-    if (!limit || limit > used || !r->wanted[row - param_table])
+    if (!limit || limit > used)
         return NULL;
     return arena_format(r->arena,
                         "%s would stop all writes, because the store has %lld bytes already; "
@@ -128,7 +128,7 @@ const char *settings_check_changes(struct node *n, const struct jdoc *changes, s
     bool changed[PARAM_COUNT] = { 0 };
     char why[PARAM_WHY_MAX];
     read_stored(&r);
-    r.ignored = NULL; /* A malformed record must not prevent its own repair. */
+    r.ignored = NULL; /* They are settings that this release cannot store. */
     for (const struct jdoc *c = changes->items; c < changes->items + changes->n; c++) {
         const struct param *row = setting_find_storable(c->name, why);
         if (!row && c->type != JDOC_NULL)

@@ -106,12 +106,9 @@ static enum err plan_change(struct settings_call *c, const struct jdoc *change, 
     if (row && !was.is_malformed &&
         (value && was.value ? !strcmp(value, was.value) : value == was.value))
         return ERR_OK;
-    if (value && param_has_hidden_part(row, value))
-        return fail(
-            c, ERR_BAD_REQUEST,
-            arena_format(&call->arena,
-                         "%s has a * in place of a part that is never shown; give the whole URL",
-                         row->name));
+    const char *unfit = value ? param_explain_unfit_url(row, value, &call->arena) : NULL;
+    if (unfit)
+        return fail(c, ERR_BAD_REQUEST, arena_format(&call->arena, "%s %s", row->name, unfit));
     c->changed[c->n_changed++] = change->name;
     if (!row) {
         txn_delete(t, key, SPAN_NONE);
