@@ -101,10 +101,10 @@ static bool is_by(const struct jdoc *line, struct span user)
 /* A record that spans several projects names none, and is hidden from their owners. */
 static bool is_in_project(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    const struct jdoc *objects = q->as_owner ? NULL : jdoc_member(line, SPAN("objects"));
+    const struct jdoc *objects = jdoc_member(line, SPAN("objects"));
     return span_equal(jdoc_get_text(line, "project"), q->project) ||
-           any_starts(objects, ARENA_JOIN(arena, q->project, SPAN("/"))) ||
-           any_starts(objects, ARENA_JOIN(arena, q->project, SPAN(".")));
+           (!q->as_owner && (any_starts(objects, ARENA_JOIN(arena, q->project, SPAN("/"))) ||
+                             any_starts(objects, ARENA_JOIN(arena, q->project, SPAN(".")))));
 }
 
 /* The command line sends a short name as PROJECT/NAME, although it may be a flag's or secret's. */
