@@ -365,6 +365,9 @@ void region_run_periodic_maintenance(struct replication *r)
                                     (uint64_t)n->params.region_log_bytes };
     if (!replica_clock_is_trusted(n))
         bounds.now_ms = 0; /* The wall clock may be wrong, so do not drop outbox records by age. */
+    /* A higher limit may be stored in the part of the log that has not been replayed yet. */
+    if (replica_is_leader(n) ? !replica_is_caught_up_leader(n) : !cluster_can_serve_reads(n))
+        bounds.group_bytes = UINT64_MAX;
     replication_outbox_trim(&r->outbox, n->machine.region, &bounds);
     buf_shrink(&r->scratch, KEEP_BYTES);
     for (size_t i = 0; i < r->channels.n; i++)

@@ -290,14 +290,15 @@ static void publish_due_drafts(struct node *n)
     publish_next_draft(n);
 }
 
-/* Removes finished drafts that are past their retention. Runs only on the leader. */
+/* Removes finished drafts that are past their retention. Runs only on a leader that has applied its
+ * whole log, because a longer retention may be stored there. */
 static void remove_old_drafts(struct node *n)
 {
     struct draft_scheduler *s = n->state.scheduler;
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
     if (!replica_is_home_region_leader(n) || transfer_is_loading_snapshot(n) ||
-        !cluster_can_serve_reads(n) || !replica_clock_is_trusted(n) ||
+        !replica_is_caught_up_leader(n) || !replica_clock_is_trusted(n) ||
         now < s->tidied_ms + (revision == s->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
         return;
     s->tidied_ms = now;
