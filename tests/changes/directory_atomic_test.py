@@ -111,7 +111,7 @@ class OneRevision(AtomicTest):
             self.assertEqual(len(node.rest.get("config")["items"]), 2)
             self.write(environment="default", configs=numbered(200), name="more.yaml")
             self.write()
-            self.assertIn("upgrade", node.cli.expect(1, "apply", str(self.dir)).stderr)
+            self.assertIn("finalize", node.cli.expect(1, "apply", str(self.dir)).stderr)
 
 
 class Interference(AtomicTest):

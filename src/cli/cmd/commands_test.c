@@ -117,7 +117,7 @@ static const char *help_for(const struct cli_command *c, const char *const *word
 TEST(cli_help_lists_the_options_of_the_verb)
 {
     const char *const set[] = { "set", "k" }, *const wrong[] = { "frob" }, *const key[] = { "key" },
-                      *const destroy[] = { "destroy" };
+                      *const destroy[] = { "destroy" }, *const up[] = { "up" };
     const char *text = help_for(&config_command, set, 2);
     EXPECT(strstr(text, "confman config set KEY VALUE") && strstr(text, "-e, --environment NAME"));
     EXPECT(strstr(text, "--endpoint") && !strstr(text, "--revision") && !strstr(text, "undone"));
@@ -126,7 +126,7 @@ TEST(cli_help_lists_the_options_of_the_verb)
     text = help_for(&service_account_command, key, 1);
     EXPECT(strstr(text, "key rotate NAME") && !strstr(text, "show NAME"));
     EXPECT(strstr(help_for(&secret_command, destroy, 1), "This cannot be undone."));
-    EXPECT(!strstr(help_for(&cluster_command, NULL, 0), "--endpoint"));
+    EXPECT(!strstr(help_for(&cluster_command, up, 1), "--endpoint"));
 }
 
 /* True if `page` contains `text`, with or without additional backticks. */

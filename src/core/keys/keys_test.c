@@ -57,7 +57,7 @@ TEST(keys_walk_with_history)
         if (!at.len)
             break;
     }
-    EXPECT(n == 7 && keys_seek_next_prefix_with_history(SPAN("zz")).len == 0);
+    EXPECT(n == 8 && keys_seek_next_prefix_with_history(SPAN("zz")).len == 0);
     EXPECT(span_is(keys_seek_next_prefix_with_history(SPAN("confman/env/eu")), "confman/env/eu"));
 }
 
