@@ -150,7 +150,18 @@ class SentenceTest(ProjectTest):
         self.assertNotIn("shop", json.dumps(own))
         self.assertEqual(self.search("project=pay")[0]["objects"], ["pay/b", "shop/b"])
         for client, query in (owner, ""), (owner, "shop"), (self.shop.rest["approver"], "shop"):
-            client.expect(403, "GET", "audit?project=" + query)
+            said = client.expect(403, "GET", "audit?project=" + query).text
+            self.assertIn("its auditor or owner" if query else "with --project pay", said)
+
+    def test_an_unset_is_no_set(self):
+        for settings, action, summary in (
+                ({"backup-keep": 3, "drafts-keep": 9}, "setting.set", "root set "),
+                ({"backup-keep": 4, "drafts-keep": None}, "setting.change", "root changed "),
+                ({"backup-keep": None}, "setting.unset", "root unset setting backup-keep")):
+            self.root.post("settings", dict(settings=settings))
+            newest = self.search("user=root")[0]
+            self.assertEqual((newest["action"], newest["summary"][:len(summary)]),
+                             (action, summary))
 
 
 def test_logins_through_sso_and_vault():

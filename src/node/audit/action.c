@@ -5,6 +5,7 @@
 #include "api/rest/access/own_environment.h"
 #include "api/rest/access/project.h"
 #include "api/rest/access/share.h"
+#include "api/rest/admin/settings.h"
 #include "api/rest/change/rollout.h"
 #include "api/rest/secret/database.h"
 #include "base/format.h"
@@ -165,6 +166,15 @@ static void add_changes(struct action *a, const struct change_set *c)
 
 /* ---- changes of configs and flags ---- */
 
+/* A setting that is unset keeps its key, so only the request tells the verb. */
+static const char *verb_of_settings(const struct jdoc *changes)
+{
+    size_t unset = 0;
+    for (size_t i = 0; i < changes->n; i++)
+        unset += changes->items[i].type == JDOC_NULL;
+    return !unset ? "set" : unset < changes->n ? "change" : "unset";
+}
+
 static const char *verb_of_keys(const struct action *a, const struct rest_call *rest)
 {
     static const char *const by_route[] = { [ROUTE_IMPORT] = "import",
@@ -175,6 +185,8 @@ static const char *verb_of_keys(const struct action *a, const struct rest_call *
         return by_route[rest->route];
     if (rest && rest->access && rest->access->verb == ACCESS_USER_SET)
         return rest->access->disabled ? "disable" : "enable";
+    if (rest && rest->settings && rest->settings->changes)
+        return verb_of_settings(rest->settings->changes);
     if (a->deletions || (rest && rest->deletes))
         return a->deletions && a->deletions < a->n ? "change" : "delete";
     const struct jdoc *ops = rest ? rest->flag_switch : NULL;

@@ -31,7 +31,7 @@ static const char renamed[] =
     "transit_datakey=data_key.generate transit_export=transit_key.export "
     "transit_backup=transit_key.back_up";
 static const char irregular[] =
-    "set=set log=logged read=read write=wrote send=sent hold=held stop=stopped run=ran";
+    "set=set unset=unset log=logged read=read write=wrote send=sent hold=held stop=stopped run=ran";
 
 /* Returns " read, write on shop/ in prod" for the grants that a request gives or revokes. */
 static struct span grants_text(struct action *a, const struct auth_goal *g, const struct call *call)

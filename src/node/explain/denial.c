@@ -1,5 +1,6 @@
 /* Words the refusal of a native request: which grant is missing and, for a member of a project,
  * which of its roles would do. This runs only after the request has been denied. */
+#include "api/rest/access/audit.h"
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/service.h"
 #include "base/text.h"
@@ -411,6 +412,26 @@ static const char *explain_secret(const struct denial *d, const struct rest_call
     return text ? text : explain_policy(d, rest_secret_access(rest, d->arena));
 }
 
+/* A project's roles reach the audit log without a grant, so their grants cannot give the advice. */
+static const char *explain_audit(const struct denial *d, const struct rest_call *rest)
+{
+    const struct machine *m = d->machine;
+    struct auth_names held = auth_roles_of(m->auth, d->user);
+    struct project_role role;
+    for (size_t i = 0; !rest->audit->project.len && i < held.n; i++)
+        if (project_role_parse(held.items[i], &role) &&
+            project_may_audit(m->kv, m->auth, d->user, role.project, d->arena))
+            return project_denial_text(role, "search the whole audit log",
+                                       arena_format(d->arena,
+                                                    "search the project's part with --project %.*s",
+                                                    SPAN_ARG(role.project)),
+                                       d->arena);
+    return d->role
+               ? project_denial_text(*d->role, "do this search",
+                                     "a project's audit log needs its auditor or owner", d->arena)
+               : explain_request(d, &rest->request);
+}
+
 /* True if the keys of the store request can come from a stored object, such as a draft, that the
  * caller is not allowed to see. */
 static bool has_stored_keys(const struct rest_call *rest)
@@ -492,6 +513,8 @@ const char *explain_rest_denial(struct call *call)
                         user,
                         rest->levels ? rest->chain[0] : rest->environment,
                         find_caller_role(call, user, &role) ? &role : NULL };
+    if (rest->audit)
+        return explain_audit(&d, rest);
     if (rest->service)
         return explain_service(&d, rest->service);
     if (rest->secret && rest->request.type == REQUEST_RANGE)
