@@ -100,6 +100,10 @@ def test_members_that_differ_are_named_and_made_equal(hosts: list[str]) -> None:
         assert set(effective(odd, "store-bytes-max").values()) == {(str(1 << 30), "cluster")}
         assert "history-keep\t100\tcluster\tn3\toverrides 2 of the option\n" in a.cli.run(
             "settings", "get", "history-keep").stdout
+        rows = [line.split() for line in a.cli.on_terminal("settings").splitlines()[1:]]
+        assert list(dict.fromkeys(row[0] for row in rows))[:2] == ["audit-log", "datacenter"]
+        assert [row[2] for row in rows[5:9]] == ["cluster"] * 4
+        assert "store-bytes-max 1GiB cluster n3 overrides 64MiB of the option".split() in rows
         assert "overrides this member's own" in log_of(odd)
         assert len(findings(b)) == 2
 
@@ -160,6 +164,7 @@ def test_only_root_reads_and_changes_them_and_the_history_says_why(node: Node) -
     cli.must("compact", changes[0]["revision"], "--yes")
     assert cli.must("settings", "history", "history-keep").count("\n") == 2
     assert cli.must("settings", "get", "sink-hold-s") == "sink-hold-s\t7200\tcluster\tall\n"
+    assert " 2h " in cli.on_terminal("settings", "get", "sink-hold-s")
 
 
 def test_a_wrong_change_is_refused_whole(node: Node) -> None:
@@ -315,6 +320,8 @@ def test_a_file_is_checked_and_sources_are_told(tmp_path: pathlib.Path) -> None:
             "settings", "check", file)
         for text, words in (("history-keep: 5", "would ignore stored settings"),
                             ("\nhistroy-keep: 5", "confman.yaml:2"),
+                            ("nmae: a\nhistory-keep: x", "name?; also line 2: history-keep"),
+                            ("".join("a%d: 1\n" % i for i in range(99)), "more mistakes"),
                             ("listen: nowhere", "nowhere"),
                             ("cert-file: none.pem\nkey-file: none.pem", "none.pem"),
                             ("auto-compaction-retention: soon", "auto-compaction-retention")):

@@ -14,8 +14,27 @@ struct settings_file {
     size_t line[PARAM_COUNT]; /* where each parameter was last set; 0 if it was not */
     /* For each parameter, the YAML mapping that set it, or NULL. */
     const struct yaml_item *source[PARAM_COUNT];
-    char *why;
+    char *why;                    /* the latest mistake */
+    char mistakes[PARAM_WHY_MAX]; /* all of them, as far as they fit */
 };
+
+/* Collects the mistake, if `e` is one. Returns ERR_OK while there is room for more. */
+static enum err collect(struct settings_file *f, enum err e)
+{
+    enum { LISTED_MAX = 440 }; /* The log cuts a value at about 500 bytes. */
+    if (e == ERR_OK)
+        return e;
+    size_t len = strlen(f->mistakes);
+    const char *what = f->why;
+    if (len && span_starts(span_text(what), span_text(f->path)))
+        what += strlen(f->path) + 1; /* Only the first one names the file. */
+    if (strstr(f->mistakes, what))
+        return ERR_OK;
+    if (len && len + strlen(what) > LISTED_MAX)
+        return e;
+    snprintf(f->mistakes + len, sizeof(f->mistakes) - len, "%s%s", len ? "; also line " : "", what);
+    return ERR_OK;
+}
 
 static const char *text_of(const struct yaml_item *scalar)
 {
@@ -128,9 +147,9 @@ static enum err read_mapping(struct settings_file *f, const struct yaml_item *ma
 {
     enum err e = ERR_OK;
     for (const struct yaml_item *entry = mapping->first; entry && e == ERR_OK; entry = entry->next)
-        e = is_merge(entry) ? ERR_OK : read_entry(f, mapping, entry);
+        e = is_merge(entry) ? ERR_OK : collect(f, read_entry(f, mapping, entry));
     for (const struct yaml_item *entry = mapping->first; entry && e == ERR_OK; entry = entry->next)
-        e = is_merge(entry) ? read_merge(f, entry) : ERR_OK;
+        e = is_merge(entry) ? collect(f, read_merge(f, entry)) : ERR_OK;
     return e;
 }
 
@@ -200,7 +219,10 @@ static enum err read_text(struct params *p, const char *path, struct span text, 
     struct settings_file f = { .params = p, .path = path, .why = why };
     struct yaml_item root;
     enum err e = parse(path, text, arena, &root, why, PARAM_WHY_MAX);
-    return e == ERR_OK ? read_mapping(&f, &root) : e;
+    if (e != ERR_OK)
+        return e;
+    const char *more = read_mapping(&f, &root) == ERR_OK ? "" : "; there are more mistakes";
+    return f.mistakes[0] ? param_refuse(why, "%s%s", f.mistakes, more) : ERR_OK;
 }
 
 /* JSON with comments is tried first, because YAML would read a comment as part of a value. */

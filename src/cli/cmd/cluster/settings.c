@@ -1,6 +1,7 @@
 /* `confman settings`: each member's effective settings, and those stored in the cluster. */
 #include <string.h>
 #include "base/format.h"
+#include "base/number.h"
 #include "cli/cmd/cluster/health.h"
 #include "cli/cmd/cluster/setup.h"
 #include "cli/cmd/cmd.h"
@@ -10,6 +11,7 @@
 #include "cli/request.h"
 #include "cli/table.h"
 #include "io/process/process.h"
+#include "io/terminal/terminal.h"
 
 enum { FILE_CHECK_TIMEOUT_MS = 60000, FILE_CHECK_OUTPUT_MAX = 1 << 20 };
 
@@ -32,27 +34,71 @@ static int report_members(const json_t *answer, const char *consequence)
 
 /* ---- list ---- */
 
+/* On a terminal, a size or duration gets the largest unit that divides it. Nothing is rounded, so
+ * that values which differ look different, and can be typed as they are shown. */
+static void put_value(struct buf *out, const json_t *setting, struct span value)
+{
+    static const struct step {
+        const char *unit, *suffix; /* `unit` is NULL if no setting counts in it. */
+        int per_next;
+    } steps[] = { { "us", "us", 1000 },   { "ms", "ms", 1000 },   { "seconds", "s", 60 },
+                  { NULL, "m", 60 },      { "hours", "h", 24 },   { "days", "d", 0 },
+                  { "bytes", "B", 1024 }, { NULL, "KiB", 1024 },  { NULL, "MiB", 1024 },
+                  { NULL, "GiB", 0 },     { "bytes", "B", 1000 }, { NULL, "kB", 1000 },
+                  { NULL, "MB", 1000 },   { NULL, "GB", 0 } };
+    const char *suffix = NULL;
+    int64_t number = 0, least = INT64_MAX;
+    bool scales = terminal_stdout_is_tty() && number_read(value, &number) && number > 0;
+    for (size_t i = 0; scales && i < sizeof(steps) / sizeof(*steps); i++) {
+        const struct step *s = &steps[i];
+        int64_t n = number;
+        if (!s->unit || !span_is(jsonr_get_text(setting, "unit"), s->unit))
+            continue;
+        for (; s->per_next && n % s->per_next == 0; s++)
+            n /= s->per_next;
+        suffix = n < least ? s->suffix : suffix;
+        least = n < least ? n : least;
+    }
+    if (suffix)
+        buf_format(out, "%lld%s", (long long)least, suffix);
+    else
+        buf_span(out, value);
+}
+
 static void add_row(struct table *t, const json_t *setting, const json_t *value, size_t n_members)
 {
     const json_t *members = json_object_get(value, "members");
     table_add_cell(t, "%s", jsonr_get_string(setting, "name"));
+    put_value(table_add_cell_buffer(t), setting, jsonr_get_text(value, "value"));
     if (json_array_size(members) == n_members)
         table_add_cell(t, "all");
     else
         table_add_list_cell(t, members);
-    if (json_object_get(value, "overrides"))
-        table_add_cell(t, "overrides %s of the %s", jsonr_get_string(value, "overrides"),
-                       jsonr_get_string(value, "overrides_source"));
-    else
-        table_add_cell(t, "%s", jsonr_get_bool(setting, "differs") ? "differs" : "");
+    struct buf *note = table_add_cell_buffer(t);
+    if (json_object_get(value, "overrides")) {
+        buf_text(note, "overrides ");
+        put_value(note, setting, jsonr_get_text(value, "overrides"));
+        buf_format(note, " of the %s", jsonr_get_string(value, "overrides_source"));
+    } else if (jsonr_get_bool(setting, "differs")) {
+        buf_text(note, "differs");
+    }
     table_end_row(t, value);
+}
+
+enum rank { RANK_DIFFERS, RANK_STORED, RANK_OTHER, RANKS };
+
+static enum rank rank_of(const json_t *setting)
+{
+    return jsonr_get_bool(setting, "differs")   ? RANK_DIFFERS
+           : json_object_get(setting, "stored") ? RANK_STORED
+                                                : RANK_OTHER;
 }
 
 static void print_settings(const json_t *answer)
 {
     static const struct column columns[] = {
         { "NAME", .pipe = "%s" },
-        { "VALUE", "\t%s", .field = "value" },
+        { "VALUE", .pipe = "\t%s" },
         { "SOURCE", "\t%s", .field = "source" },
         { "MEMBERS", .pipe = "\t%s" },
         { "NOTE", .pipe = "\t%s", .optional = true },
@@ -61,11 +107,11 @@ static void print_settings(const json_t *answer)
     const json_t *members = json_object_get(answer, "members"), *item, *part;
     struct table *t = table_open(columns, NULL);
     size_t i, k;
-    json_array_foreach(json_object_get(answer, "settings"), i, item)
-    {
-        json_array_foreach(json_object_get(item, "values"), k, part)
+    for (enum rank rank = 0; rank < RANKS; rank++) {
+        json_array_foreach(json_object_get(answer, "settings"), i, item)
         {
-            add_row(t, item, part, json_array_size(members));
+            const json_t *values = rank_of(item) == rank ? json_object_get(item, "values") : NULL;
+            json_array_foreach(values, k, part) add_row(t, item, part, json_array_size(members));
         }
     }
     table_close(t);
