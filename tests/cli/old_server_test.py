@@ -16,7 +16,7 @@ TOO_OLD = "the server is older than release 0.4; upgrade it"
 def as_of_0_3(data: bytes) -> bytes:
     """Keeps the length, so that the frames of HTTP/2 stay valid."""
     data = re.sub(rb'"confman":"\d\.\d', b'"confman":"0.1', data)
-    for known in b'"restart":', b"retype=", b"partial=":
+    for known in b'"restart":', b"retype=", b"partial=", b"/finalize":
         data = data.replace(known, known.upper())
     return data
 
@@ -55,6 +55,11 @@ def test_spring_is_imported_without_a_parameter_that_0_4_lacks(node: Node, old_e
                           capture_output=True, text=True)
     assert (done.returncode, "unknown query" in done.stderr) == (0, False), done.stderr
     assert node.cli.must("config", "get", "shop/pool") == "5\n"
+
+
+def test_finalize_names_a_member_that_lacks_it(node: Node, old_endpoint: str) -> None:
+    done = node.cli.expect(1, "cluster", "finalize", "--endpoint", old_endpoint)
+    assert "not upgraded: confman;" in done.stderr and "no such path" not in done.stderr
 
 
 def test_a_member_of_0_4_gives_its_own_audit_log(node: Node, old_endpoint: str) -> None:

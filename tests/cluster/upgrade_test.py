@@ -17,7 +17,7 @@ PATIENT = ["--timeout", "60s"]
 
 
 def restart_all(cluster: Cluster, *options: str, on_line: Callable[[str], Any] = lambda line: None,
-                fail_at: int = -1) -> tuple[int, str, list[Member]]:
+                fail_at: int = -1, lose: bool = False) -> tuple[int, str, list[Member]]:
     """Only the first member's address is given."""
     restarted: list[Member] = []
 
@@ -26,6 +26,8 @@ def restart_all(cluster: Cluster, *options: str, on_line: Callable[[str], Any] =
         if len(restarted) == fail_at:
             return 7
         member.stop()
+        if lose:
+            return 127
         member.start()
         restarted.append(member)
         return 0
@@ -46,8 +48,9 @@ def test_members_restart_one_at_a_time_and_a_failure_can_be_resumed() -> None:
                      "auth enable"):
             one.cli.must(*line.split(), *PATIENT)
         root = ("--user", "root:pw")
-        status, printed, restarted = restart_all(cluster, "--user", "ann:pw")
-        assert (status, restarted) == (1, []) and "the role root" in printed
+        for option in "--dry-run", "--no-way-back":
+            status, printed, restarted = restart_all(cluster, "--user", "ann:pw", option)
+            assert (status, restarted) == (1, []) and "needs the role root" in printed
         status, printed, restarted = restart_all(cluster, *root, "--dry-run")
         assert (status, restarted, printed.count(": sh -c")) == (0, [], 3)
         assert printed.index("hands the leadership") < printed.rindex(": sh -c")
@@ -55,12 +58,25 @@ def test_members_restart_one_at_a_time_and_a_failure_can_be_resumed() -> None:
         status, printed, first = restart_all(cluster, *root, fail_at=1)
         assert status == 1 and "status 7" in printed and f"--skip {first[0].name}." in printed
         assert not holds(one, *root)
-        status, printed, rest = restart_all(cluster, *root, "--skip", first[0].name)
+
+        def compete(line: str) -> None:
+            if " hands the leadership to " in line:
+                leader = next(m for m in cluster.members.values() if m.name == line.split()[0])
+                leader.pause()
+                try:
+                    wait_until(lambda: any(m.metrics()["etcd_server_is_leader"]
+                                           for m in cluster.running()), 60, "another one leads")
+                finally:
+                    leader.resume()
+        status, printed, rest = restart_all(cluster, *root, "--skip", first[0].name,
+                                            on_line=compete)
         assert status == 0, printed
         assert sorted(m.number for m in first + rest) == [1, 2, 3]
         assert not holds(one, *root)
 
-        cluster.members[3].kill()
+        status, printed, _ = restart_all(cluster, *root, lose=True)
+        assert status == 1 and "may not run" in printed and "the way back is closed" in printed
+        assert "cannot rise" not in printed and not holds(cluster.running()[0], *root)
         status, printed, restarted = restart_all(cluster, *root)
         assert status and not restarted
 
@@ -76,9 +92,11 @@ def test_what_is_refused_before_any_restart() -> None:
         printed = node.cli.must("cluster", "restart", "--allow-downtime", "--dry-run", "--",
                                 "x", "{host}/{client}", "{other}")
         assert f"x 127.0.0.1/{node.endpoint} {{other}}\n" in printed
+        said = refusal(1, "--allow-downtime", "--", "./missing")
+        assert "still runs" in said and "Nothing was restarted" in said and "Repair" not in said
         unproven = ("--allow-downtime", "--wait", "0", "--", "true")
         assert "same process" in refusal(1, "--no-way-back", *unproven) and not holds(node)
-        assert "is held at 33" in refusal(1, *unproven) and holds(node)
+        assert "cannot rise above 33" in refusal(1, *unproven) and holds(node)
         assert "rolling restart" in node.cli.run("doctor").stdout
         assert "33 already" in node.cli.must("cluster", "finalize", *PATIENT) and not holds(node)
 
@@ -117,7 +135,7 @@ def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
         assert status["held_version"] == 32
         for verb in "status", "doctor":
             assert "confman cluster finalize" in one.cli.run(verb, *PATIENT).stdout
-        assert re.search(r"n1 .* release=0\.\d", one.cli.must("status", *PATIENT))
+        assert re.search(r"n1 .* version=32 .* release=0\.\d", one.cli.must("status", *PATIENT))
         one.cli.must("project", "create", "shop", *PATIENT)
         refused = one.cli.run("environment", "add", "qa", "--parent", "dev", "--project", "shop")
         assert refused.returncode and "confman cluster finalize" in refused.stderr

@@ -61,7 +61,9 @@ static void write_member(const struct doctor_report *r, const struct doctor_memb
     jsonw_put_string(w, "client", m->client);
     if (lag >= 0)
         jsonw_put_number(w, "lag", lag);
-    jsonw_put_number_if_set(w, "version", m->version);
+    /* This is the version in use. An upgraded member supports a higher one before it rises. */
+    jsonw_put_number_if_set(w, "version",
+                            m->version < r->cluster->version ? m->version : r->cluster->version);
     if (m->reported) {
         jsonw_put_text(w, "release", m->facts.release);
         jsonw_put_number(w, "disk_free_bytes", (int64_t)m->facts.disk_free_bytes);

@@ -15,7 +15,8 @@
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 
-enum { RESTART_WAIT_S = 300, POLL_MS = 200, VERSION_WITHOUT_BATCHES = 33 };
+enum { RESTART_WAIT_S = 300, POLL_MS = 200, HAND_OVER_TRIES = 5 };
+enum { STATUS_NOT_EXECUTABLE = 126, STATUS_NOT_FOUND = 127 };
 
 struct restart {
     struct restart_cluster cluster;
@@ -24,8 +25,9 @@ struct restart {
     bool dry_run;
     bool may_hold;   /* false with --no-way-back, and if all members had a newer release already */
     bool held;       /* The store may have a hold. */
-    bool began;      /* The operator's command has run. */
     char before[32]; /* when the process began that is being replaced */
+    /* The member for which the operator's command has last run, or NULL. */
+    struct restart_member *touched;
 };
 
 #define FOR_MEMBERS(m, r)                                                                          \
@@ -137,11 +139,6 @@ static bool is_healthy(struct restart *r, struct restart_member *m)
     return restart_probe_cluster(&r->cluster);
 }
 
-static bool follows(struct restart *r, struct restart_member *m)
-{
-    return is_healthy(r, m) && (r->cluster.leader != m || fail(r, "is still the leader", m));
-}
-
 static bool is_new_process(struct restart *r, struct restart_member *m)
 {
     return restart_probe_member(&r->cluster, m) &&
@@ -232,7 +229,7 @@ static char **command_for(const struct restart *r, const struct restart_member *
     return NULL;
 }
 
-static bool run_command(struct restart *r, const struct restart_member *m)
+static bool run_command(struct restart *r, struct restart_member *m)
 {
     char **words = command_for(r, m);
     int id, status = 0;
@@ -245,9 +242,13 @@ static bool run_command(struct restart *r, const struct restart_member *m)
     client_close_idle();
     if (process_run(words, &id) != ERR_OK)
         return fail(r, "was not restarted, because no process could be started", m);
-    r->began = true;
     for (int ended = 0; ended != id && ended >= 0;)
         ended = process_wait(&status);
+    /* A script can end with these statuses after it has stopped the member. */
+    if ((status == STATUS_NOT_EXECUTABLE || status == STATUS_NOT_FOUND) &&
+        restart_probe_member(&r->cluster, m) && strcmp(m->started, r->before) == 0)
+        return fail(r, "still runs, because its command could not be started", m);
+    r->touched = m;
     return !status ||
            fail(r, arena_format(r->arena, "may not run: its command ended with status %d", status),
                 m);
@@ -259,19 +260,25 @@ static bool hand_over(struct restart *r, struct restart_member *leader)
 {
     const struct restart_member *to = NULL;
     struct buf request;
-    if (leader->version < VERSION_WITHOUT_BATCHES && !r->dry_run &&
-        !await(r, leader, has_finished_batches))
+    if (leader->version <= VERSION_OF_0_4 && !r->dry_run && !await(r, leader, has_finished_batches))
         return false;
     FOR_MEMBERS(m, r) to = m != leader && m->votes ? m : to;
     if (!to)
         return true;
     say("%s hands the leadership to %s", leader->name, to->name);
-    buf_open(&request, &cli_heap);
-    pb_move_leader_request_encode(
-        &(struct pb_move_leader_request){ .target_id = strtoull(to->id, NULL, 16) }, &request);
-    if (!call_member(r, leader, "/etcdserverpb.Maintenance/MoveLeader", &request))
-        return fail(r, "could not hand over the leadership", leader);
-    return r->dry_run || await(r, leader, follows);
+    /* An election can fail the call, or undo it. Only who leads afterwards counts. */
+    for (int left = HAND_OVER_TRIES; left-- && !r->dry_run && r->cluster.leader == leader;) {
+        buf_open(&request, &cli_heap);
+        pb_move_leader_request_encode(
+            &(struct pb_move_leader_request){ .target_id = strtoull(to->id, NULL, 16) }, &request);
+        bool muted = cli_mute_errors(left > 0);
+        call_member(r, leader, "/etcdserverpb.Maintenance/MoveLeader", &request);
+        cli_mute_errors(muted);
+        if (!await(r, leader, is_healthy))
+            return false;
+    }
+    return r->dry_run || r->cluster.leader != leader ||
+           fail(r, "could not hand over the leadership", leader);
 }
 
 static bool restart_member(struct restart *r, struct restart_member *m)
@@ -303,21 +310,30 @@ static int stop(struct restart *r)
 {
     const char *done = "";
     cli_error(EXIT_REFUSED, "cluster restart: stopped: %s", r->cluster.why);
-    if (r->began)
+    struct restart_member *down =
+        r->touched && !restart_probe_member(&r->cluster, r->touched) ? r->touched : NULL;
+    if (r->touched)
         cli_print_error_detail("Repair that before you restart another member; the member's log "
                                "tells more.");
+    if (down && !down->done && down->version <= r->cluster.version)
+        cli_print_error_detail("If %s now has an earlier release than %s, put that one back: the "
+                               "cluster version is %u already, so the way back is closed.",
+                               down->name, down->release, r->cluster.version);
     FOR_MEMBERS(m, r)
     {
         if (m->done)
             done = arena_format(r->arena, "%s%s%s", done, *done ? "," : " with --skip ", m->name);
     }
     cli_print_error_detail("%sTo go on, run the same command%s.",
-                           r->began ? "" : "Nothing was restarted. ", done);
+                           r->touched ? "" : "Nothing was restarted. ", done);
+    if (down)
+        down->done = true; /* set_hold must ask another member. */
     /* A member that is alone may yet come back with a newer release, and raise the version. */
-    if (r->held && (r->cluster.n > 1 || !r->began) && is_healthy(r, NULL) && !count_newer(r))
+    if (r->held && (r->cluster.n > 1 || !r->touched) && (down || is_healthy(r, NULL)) &&
+        !count_newer(r))
         set_hold(r, false);
     if (r->held && r->may_hold)
-        cli_print_error_detail("Until then, the cluster version is held at %u.",
+        cli_print_error_detail("Until then, the cluster version cannot rise above %u.",
                                r->cluster.version);
     return EXIT_REFUSED;
 }
@@ -384,6 +400,19 @@ static int check_plan(const struct restart *r)
     return EXIT_DONE;
 }
 
+/* The hold and the hand-over need root, as does the list of roles, which a dry run can ask for. */
+static int check_root(const struct restart *r)
+{
+    struct buf path;
+    json_t *roles = NULL;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/roles");
+    int status = door_read(r->o, "GET", &path, SPAN_NONE, &roles);
+    json_decref(roles);
+    buf_close(&path);
+    return status;
+}
+
 static bool begin_hold(struct restart *r)
 {
     r->held = !option_flag(r->o, "no-way-back");
@@ -392,7 +421,7 @@ static bool begin_hold(struct restart *r)
         return true;
     r->held = false;
     snprintf(r->cluster.why, sizeof(r->cluster.why),
-             "the cluster version could not be held. That takes the role root, and a cluster that "
+             "the cluster version could not be held. That takes a cluster that "
              "accepts writes; --no-way-back does without");
     return false;
 }
@@ -413,6 +442,8 @@ int cluster_run_restart(const struct options *o, struct arena *arena)
     if (!is_healthy(&r, NULL))
         return stop(&r);
     status = check_plan(&r);
+    if (status == EXIT_DONE)
+        status = check_root(&r);
     if (status != EXIT_DONE)
         return status;
     bool good = begin_hold(&r);

@@ -13,10 +13,7 @@
 #include "cli/message.h"
 #include "cli/output.h"
 
-enum {
-    RESTART_LAG_MAX = 1000, /* entries that a healthy member may lack */
-    VERSION_OF_0_4 = 32,    /* That release does not report the highest version it supports. */
-};
+enum { RESTART_LAG_MAX = 1000 }; /* entries that a healthy member may lack */
 
 __attribute__((format(printf, 2, 3))) static bool fail(struct restart_cluster *c,
                                                        const char *format, ...)
