@@ -24,6 +24,7 @@ import {
 } from "./parts.js";
 import { can } from "./rights.js";
 import { undo } from "./rollback.js";
+import { titleIn } from "./scope.js";
 import { address } from "./view.js";
 
 const PAGE = 50,
@@ -196,7 +197,7 @@ export async function timeline(view) {
     Date.parse(around.value) > 0 && view.set({ around: new Date(around.value).toISOString() });
   by.oninput = () => view.set({ by: by.value });
   view.root.append(
-    head("Timeline", "Every change, newest first"),
+    head(titleIn(view, "Timeline"), "Every change, newest first"),
     bar(
       search(view, "Name starts with"),
       kinds,
@@ -217,6 +218,7 @@ export async function timeline(view) {
       events = [];
     const query = {
       prefix: view.get("find"),
+      project: view.project?.name ?? "",
       ...Object.fromEntries(
         ["around", "minutes", "by", "environment", "kind"].map((x) => [x, view.get(x)]),
       ),

@@ -57,7 +57,7 @@ export const VIEWS = {
   project: { title: "Project", under: "projects", open: project, narrows: true },
   overview: { title: "Overview", letter: "o", open: overview },
   search: { title: "Search", letter: "/", open: searchView },
-  timeline: { title: "Timeline", letter: "t", open: timeline },
+  timeline: { title: "Timeline", letter: "t", open: timeline, narrows: true },
   configs: { title: "Configs", group: "Configure", letter: "c", open: configs, narrows: true },
   flags: { title: "Flags", group: "Configure", letter: "f", open: flags, narrows: true },
   flag: { title: "Flag", under: "flags", open: flag, narrows: true },

@@ -130,8 +130,9 @@ class Project:
         while events:
             wait_until(lambda: len(messages()) > seen, SECONDS, "a further message")
             for text, links in read(messages()[seen]):
-                if more := re.fullmatch(r"And (\d+) more events?\.", text):
-                    assert links[0].startswith(UI_URL) and int(more[1]) <= len(events)
+                if more := re.fullmatch(r"And (\d+) more events?: config created \(\1\)\.", text):
+                    assert links == [UI_URL + "#/timeline?project=" + self.name]
+                    assert int(more[1]) <= len(events)
                     del events[:int(more[1])]
                 else:
                     self.check_paragraph(events.pop(0), text.replace(JOINER, ""), links)

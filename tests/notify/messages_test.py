@@ -16,6 +16,7 @@ from lib.node import ROOT, confman_only, make_certificate, wait_until
 from lib.projects import ProjectTest
 from lib.receivers import HttpReceiver, MailReceiver
 from lib.seal import sealed_node
+from lib.targets import Hook
 
 
 def read_markdown(source: str) -> tuple[str, list[str]]:
@@ -83,6 +84,22 @@ class Targets(ProjectTest):
         project.check(lambda: [mail.data for mail in list(self.mail.mails)], read_mail)
         self.assertEqual(self.mail.mails[0][:2], ("confman@example.test", ["odd@example.test"]))
 
+    def test_a_burst_begins_with_what_is_urgent(self) -> None:
+        root, hook = self.node.cli.using(token=self.root.login("root")), self.enterContext(Hook())
+        root.must("flag", "set", "urgent", "-", stdin=json.dumps(
+            dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")))
+        self.root.post("notifications", dict(url=hook.url, kind="slack", name="burst",
+                                             events=["config", "flag"]))
+        self.addCleanup(self.root.delete, "notifications/burst")
+        hook.status = 503
+        for i in range(14):
+            self.root.set_config("burst%d" % i, 1)
+        root.must("flag", "disable", "urgent")
+        wait_until(lambda: any(b"urgent" in x.body for x in list(hook.posts)), SECONDS, "the flag")
+        first, *_, last = read_chat("slack", hook.posts[-1].body)
+        self.assertIn("Flag urgent was switched off", first[0])
+        self.assertEqual(last[0], "And 5 more events: config created (5).")
+
     def test_an_owner_manages_a_webhook_that_the_manuals_code_verifies(self) -> None:
         owner, url = self.cli("owner"), self.http.url + "/own?token=HIDDEN"
         secret = owner.must("project", "notify", "add", "-", "-e", "prod", stdin=url + "\n").strip()
@@ -112,6 +129,7 @@ class Targets(ProjectTest):
         for status, words, said in (
                 (1, ("add", url.replace("127.0.0.1", "localhost")), "notify-allow"),
                 (1, ("add", url.removeprefix("http://")), "must begin with https://"),
+                (1, ("add", "smtp://u:HIDDEN@a?to=a@x"), "from=ADDRESS&to=ADDRESS"),
                 (1, ("add", "-"), "https://|url"),
                 (1, ("add", url, "--kind", "irc"), "must be slack, mattermost"),
                 (1, ("add", url, "--events", "nothing"), "draft"),
@@ -124,6 +142,12 @@ class Targets(ProjectTest):
                 self.assertNotIn("HIDDEN", error)
         self.assertNotIn("HIDDEN", owner.must("project", "notify", "add", url, "--dry-run"))
         self.assertEqual(owner.must("project", "notify", "list"), "")
+
+    def test_the_example_of_a_setting_is_not_masked(self) -> None:
+        root = self.node.cli.using(user="root:pw")
+        for setting, example in (("ui-url=confman.example", "https://HOST/ui/"),
+                                 ("backup-url=ftp://x/y", "s3://BUCKET/PREFIX")):
+            self.assertIn(example, root.expect(1, "settings", "set", setting).stderr)
 
     def test_root_manages_the_clusters_targets_and_sees_failures(self) -> None:
         root, words = self.node.cli.using(user="root:pw"), ("cluster", "notify")

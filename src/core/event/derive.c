@@ -361,7 +361,7 @@ struct events events_of_write(const struct kv *kv, const struct kv_version *writ
             e->project = SPAN_NONE;
         if (e->name_space.len)
             e->environment = event_environment_of_secret(kv, e, arena);
-        e->is_default = event_rows[e->kind].told == EVENT_TOLD_DEFAULT &&
+        e->is_default = event_rows[e->kind].told <= EVENT_TOLD_DEFAULT &&
                         (e->kind != EVENT_FLAG_SWITCHED_OFF || is_reviewed(kv, e, arena));
     }
     return all.n == 1 ? add_readers(kv, all, arena) : all;

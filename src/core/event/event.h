@@ -29,7 +29,7 @@ enum event_kind {
     EVENT_KINDS
 };
 
-enum event_told { EVENT_TOLD_DEFAULT, EVENT_TOLD_ASKED, EVENT_TOLD_NEVER };
+enum event_told { EVENT_TOLD_URGENT, EVENT_TOLD_DEFAULT, EVENT_TOLD_ASKED, EVENT_TOLD_NEVER };
 struct event_row {
     const char *kind, *action; /* such as "draft" and "proposed" */
     enum event_told told;

@@ -6,7 +6,8 @@
 #include "link/notify/notify.h"
 
 #define LETTERS_AND_DIGITS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
-#define MAIL_FORM "smtp://USER:PASSWORD@HOST:587?from=ADDRESS&to=ADDRESS,ADDRESS"
+/* A message would hide the query of a whole URL, as it does that of a real one. */
+#define MAIL_FORM "after HOST:PORT, write ?from=ADDRESS&to=ADDRESS,ADDRESS"
 
 enum { HOST_MAX = 253, MAILBOX_MAX = 254 };
 

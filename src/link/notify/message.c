@@ -83,20 +83,67 @@ static struct notify_entry describe(const struct notify_item *item, struct span 
     };
 }
 
-/* Spells out the first `listed` events, with at most `max` bytes of each text. */
+static bool is_alike(const struct notify_item *a, const struct notify_item *b)
+{
+    return strcmp(a->action, b->action) == 0 && strcmp(a->kind, b->kind) == 0;
+}
+
+/* Returns the events, beginning with the `listed` ones to spell out. The first one of each kind has
+ * priority, so that a burst hides no other kind. Both parts have their urgent events first. */
+static const struct notify_item **arrange(const struct notify_message *m, size_t listed,
+                                          struct arena *arena)
+{
+    const struct notify_item **all = ARENA_ARRAY(arena, const struct notify_item *, m->n);
+    bool *is_listed = memset(ARENA_ARRAY(arena, bool, m->n), 0, m->n * sizeof(bool));
+    for (size_t pass = 0, n = 0; pass < 4; pass++)
+        for (size_t i = 0; i < m->n && n < listed; i++) {
+            bool waits = is_listed[i] || (pass % 2 == 0 && !m->items[i].is_urgent);
+            for (size_t k = 0; pass < 2 && !waits && k < n; k++)
+                waits = is_alike(all[k], &m->items[i]);
+            if (waits)
+                continue;
+            all[n++] = &m->items[i];
+            is_listed[i] = true;
+        }
+    for (size_t pass = 0, n = 0; pass < 4; pass++)
+        for (size_t i = 0; i < m->n; i++)
+            if (is_listed[i] == (pass < 2) && m->items[i].is_urgent == (pass % 2 == 0))
+                all[n++] = &m->items[i];
+    return all;
+}
+
+/* Returns a text such as "draft proposed (5), flag deleted (1)". It overwrites `rest`. */
+static struct span count_kinds(const struct notify_item **rest, size_t n, struct arena *arena)
+{
+    struct buf text;
+    buf_open(&text, arena->alloc);
+    for (size_t others = 0; n; n = others, others = 0) {
+        const struct notify_item *first = rest[0];
+        for (size_t i = 0; i < n; i++)
+            if (!is_alike(rest[i], first))
+                rest[others++] = rest[i];
+        buf_format(&text, "%s %s (%zu)%s", first->kind, first->action, n - others,
+                   others ? ", " : "");
+    }
+    return arena_take(arena, &text);
+}
+
+/* Spells out `listed` events, with at most `max` bytes of each text, and counts the others. */
 static struct notify_digest summarize(const struct notify_message *m, size_t listed, size_t max,
                                       struct arena *arena)
 {
     struct notify_digest d = { .arena = arena };
+    const struct notify_item **items = arrange(m, listed, arena);
+    struct span rest = clean(count_kinds(items + listed, m->n - listed, arena), 4 * max, arena);
     for (; d.n < listed; d.n++)
-        d.entries[d.n] = describe(&m->items[d.n], m->ui_url, max, arena);
+        d.entries[d.n] = describe(items[d.n], m->ui_url, max, arena);
     d.title = clean(d.entries[0].text, TITLE_BYTES_MAX, arena);
     if (m->n > 1)
         d.title = arena_format_span(arena, "%.*s (and %zu more)", SPAN_ARG(d.title), m->n - 1);
     if (m->n > listed)
         d.entries[d.n++] = (struct notify_entry){
-            .text = arena_format_span(arena, "And %zu more event%s.", m->n - listed,
-                                      m->n - listed == 1 ? "" : "s"),
+            .text = arena_format_span(arena, "And %zu more event%s: %.*s.", m->n - listed,
+                                      m->n - listed == 1 ? "" : "s", SPAN_ARG(rest)),
             .link = link_to(m->ui_url, m->more_path, arena),
         };
     return d;

@@ -53,8 +53,10 @@ struct notify_item {
     struct span sentence; /* who did what */
     struct span project, environment;
     struct span reason;
-    struct span path; /* of its page, which is appended to ui_url */
-    struct span json; /* an object; only a webhook needs it */
+    struct span path;          /* of its page, which is appended to ui_url */
+    struct span json;          /* an object; only a webhook needs it */
+    const char *kind, *action; /* our own words, such as "draft" and "proposed" */
+    bool is_urgent;
 };
 
 struct notify_message {

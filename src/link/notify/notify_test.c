@@ -117,7 +117,9 @@ TEST(notify_keeps_text_as_text)
                                 .project = SPAN("shop"),
                                 .environment = SPAN("prod"),
                                 .reason = SPAN(" @here\r\nBcc: <!here> [a](b) \xff\xe2\x80\xae{{x"),
-                                .path = SPAN("#/flags/a b)") };
+                                .path = SPAN("#/flags/a b)"),
+                                .kind = "flag",
+                                .action = "switched off" };
     begin();
     EXPECT(span_is(build(NOTIFY_MATTERMOST, &item, 1),
                    "{\"text\":\"\\\\[shop in prod\\\\] Flag a\\\\_b was switched off by "
@@ -126,7 +128,9 @@ TEST(notify_keeps_text_as_text)
     EXPECT(
         span_contains(build(NOTIFY_TEAMS, &item, 1), SPAN("<\u2060!here> [a](b) \ufffd{\u2060{x")));
     EXPECT(span_contains(build(NOTIFY_GOOGLE_CHAT, &item, 1), SPAN("&lt;!here&gt;")));
-    struct notify_item in_word = { .sentence = SPAN("a@here b@everyone") };
+    struct notify_item in_word = { .sentence = SPAN("a@here b@everyone"),
+                                   .kind = "",
+                                   .action = "" };
     EXPECT(
         span_contains(build(NOTIFY_DISCORD, &in_word, 1), SPAN("a@\u2060here b@\u2060everyone")));
     struct span mail = build(NOTIFY_EMAIL, &item, 1);
@@ -154,14 +158,43 @@ TEST(notify_fits_every_limit_and_counts_the_rest)
     for (int round = 0; round < 40; round++) {
         size_t n = 1 + prng_below(&p, sizeof(items) / sizeof(*items));
         for (size_t i = 0; i < n; i++)
-            items[i] = (struct notify_item){ random_text(&p), random_text(&p), random_text(&p),
-                                             random_text(&p), random_text(&p), SPAN("{}") };
+            items[i] = (struct notify_item){ random_text(&p), random_text(&p),
+                                             random_text(&p), random_text(&p),
+                                             random_text(&p), SPAN("{}"),
+                                             "draft",         i % 3 ? "proposed" : "failed",
+                                             i % 3 == 0 };
         for (enum notify_kind kind = NOTIFY_SLACK; kind < NOTIFY_KINDS; kind++) {
             struct span body = build(kind, items, n);
             EXPECT(body.len && utf8_valid(body));
             EXPECT(kind == NOTIFY_EMAIL || body.len <= (kind == NOTIFY_DISCORD ? 2000 : 12000));
             EXPECT(n <= NOTIFY_LISTED_MAX || span_contains(body, SPAN(" more event")));
         }
+    }
+    end();
+}
+
+TEST(notify_names_every_kind_of_a_burst_and_begins_with_the_urgent_ones)
+{
+    struct notify_item items[60];
+    begin();
+    for (size_t i = 0; i < 60; i++) {
+        const char *action = i < 30   ? "proposed"
+                             : i < 45 ? arena_format(&arena, "k%zu", i)
+                             : i < 59 ? "switched off"
+                                      : "emergency";
+        items[i] =
+            (struct notify_item){ .sentence = arena_format_span(&arena, "%s %0300zu", action, i),
+                                  .kind = "draft",
+                                  .action = action,
+                                  .is_urgent = i >= 45 };
+    }
+    for (enum notify_kind kind = NOTIFY_SLACK; kind < NOTIFY_EMAIL; kind++) {
+        const char *body = arena_text(&arena, build(kind, items, 60));
+        for (size_t i = 0; i < 60; i++)
+            EXPECT(strstr(body, items[i].action));
+        EXPECT(strstr(body, "] emergency") &&
+               strstr(body, "] emergency") < strstr(body, "proposed"));
+        EXPECT(strstr(body, ": draft switched off (13), draft proposed (29), "));
     }
     end();
 }

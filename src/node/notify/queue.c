@@ -35,7 +35,10 @@ struct notify_item notifier_make_item(struct node *n, const struct event *e, str
                                  .environment = e->environment,
                                  .reason = e->reason,
                                  .path = event_page(e, &n->turn),
-                                 .json = arena_take(&n->turn, &json) };
+                                 .json = arena_take(&n->turn, &json),
+                                 .kind = event_rows[e->kind].kind,
+                                 .action = event_rows[e->kind].action,
+                                 .is_urgent = event_rows[e->kind].told == EVENT_TOLD_URGENT };
 }
 
 static struct queued_event *copy_item(struct node *n, struct notify_item item)

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/crc.h"
 #include "base/format.h"
+#include "base/redact.h"
 #include "node/params/slog.h"
 #include "node/settings/settings_int.h"
 #include "wire/json/json.h"
@@ -41,7 +42,8 @@ struct params *settings_copy_local(const struct node *n, struct arena *arena)
 static void ignore(struct resolution *r, const char *name, const char *why)
 {
     struct setting_ignored *x = ARENA_NEW(r->arena, struct setting_ignored);
-    *x = (struct setting_ignored){ r->ignored, name, param_hide_url_details(why, r->arena) };
+    *x = (struct setting_ignored){ r->ignored, name,
+                                   redact_urls_into_arena(span_text(why), r->arena) };
     r->ignored = x;
 }
 
@@ -85,12 +87,17 @@ static void add_related(struct resolution *r, size_t first)
         if (r->wanted[i] && param_is_related(&param_table[i], &param_table[first]))
             rows[n++] = i;
     bool usable = try_values(r, rows, n, why);
+    /* Only a hook's path is secret. Other messages keep the paths of their examples. */
+    const char *shown = why;
+    for (size_t i = 0; !usable && i < n; i++)
+        if (rows[i] == PARAM_ROW_rollout_hooks)
+            shown = param_hide_url_details(why, r->arena);
     for (size_t i = 0; i < n; i++) {
         r->params->sources[rows[i]] = FROM_CLUSTER;
         if (usable)
             continue;
         set_local(r->node->state.settings, r->params, rows[i]);
-        ignore(r, param_table[rows[i]].name, why);
+        ignore(r, param_table[rows[i]].name, shown);
     }
 }
 
