@@ -34,7 +34,7 @@ static const char *const hints[ERR_COUNT] = {
                      "`confman compact REVISION` helps a full store, and sometimes a full disk"),
     [ERR_REVISION_FUTURE] = "`confman status` shows the current revision",
     [ERR_LEASE_NOT_FOUND] = "`confman lease list` shows the leases; `confman lease grant` adds one",
-    [ERR_QUOTA_EXCEEDED] = "`confman quota list` shows the quotas and their use",
+    [ERR_QUOTA_EXCEEDED] = "`confman status --all` shows your quotas and their use",
     [ERR_RATE_LIMITED] = "`confman quota list` shows the quotas and their use",
     [ERR_LIMIT_NOT_FOUND] = "`confman quota list` shows the quotas",
     [ERR_CONFIG_NOT_FOUND] = "`confman config list#` shows the configs",

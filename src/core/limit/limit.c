@@ -38,6 +38,7 @@ struct limit_table {
     struct entries of[LIMIT_USER + 1];
     VEC(struct entry *) planned;
     VEC(struct entry *) looked; /* by the request at hand */
+    const struct limit *exceeded;
     size_t rates;
     uint64_t stamp;
     bool covers_names;
@@ -318,17 +319,23 @@ static bool exceeds(int64_t more, int64_t used, int64_t max)
 
 enum err limit_admit(struct limit_table *t)
 {
-    bool over = false;
+    t->exceeded = NULL;
     for (size_t i = 0; i < t->planned.n; i++) {
         struct entry *e = t->planned.items[i];
         const struct limit *l = &e->public;
-        over = over || exceeds(e->plan_keys, l->keys, l->rule.keys_max) ||
-               exceeds(e->plan_bytes, l->bytes, l->rule.bytes_max);
+        if (exceeds(e->plan_keys, l->keys, l->rule.keys_max) ||
+               exceeds(e->plan_bytes, l->bytes, l->rule.bytes_max))
+            t->exceeded = l;
         e->plan_keys = e->plan_bytes = 0;
         e->planned = false;
     }
     t->planned.n = 0;
-    return over ? ERR_QUOTA_EXCEEDED : ERR_OK;
+    return t->exceeded ? ERR_QUOTA_EXCEEDED : ERR_OK;
+}
+
+const struct limit *limit_exceeded(const struct limit_table *t)
+{
+    return t->exceeded;
 }
 
 enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,

@@ -94,6 +94,8 @@ void limit_change(struct limit_table *t, struct span key, int64_t keys, int64_t 
  * forgets them. ERR_QUOTA_EXCEEDED. */
 void limit_plan(struct limit_table *t, struct span key, int64_t keys, int64_t bytes);
 enum err limit_admit(struct limit_table *t) MUST_CHECK;
+/* Returns a limit for which the last limit_admit has refused. Valid until a limit is deleted. */
+const struct limit *limit_exceeded(const struct limit_table *t);
 
 struct limit_usage {
     int64_t keys, bytes;

@@ -122,7 +122,10 @@ enum err machine_would(const struct machine *m, const struct request *r, struct 
 
 static enum err admit(struct apply *a, const struct kv_txn *txn)
 {
-    return a->request->reserve.passes_quotas ? ERR_OK : within_limits(a->machine, txn, a->arena);
+    if (a->request->reserve.passes_quotas || within_limits(a->machine, txn, a->arena) == ERR_OK)
+        return ERR_OK;
+    a->reply->exceeded = limit_exceeded(a->machine->limit);
+    return ERR_QUOTA_EXCEEDED;
 }
 
 static enum err apply_put(struct apply *a)

@@ -402,7 +402,8 @@ enum health { HEALTH_SERVING = 1, HEALTH_NOT_SERVING, HEALTH_NO_SERVICE }; /* as
 
 struct reply {
     enum request_type type;
-    enum err err;     /* not OK: nothing below but revision is set */
+    const struct limit *exceeded; /* the quota that has refused it; may be NULL */
+    enum err err;                 /* not OK: nothing below but revision is set */
     int64_t revision; /* of the store, for the header: after the write, or at the read */
     struct auth_changes auth_changes; /* what the request's goal has changed */
     union {

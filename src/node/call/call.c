@@ -10,6 +10,8 @@
 #include "api/rest/admin/region.h"
 #include "api/rest/change/transaction.h"
 #include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
 #include "node/call/rest/denial.h"
 
 static const struct waiter_ops waiter_ops;
@@ -301,6 +303,22 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
     return n + call_build_consistency_headers(call, out + n);
 }
 
+void call_note_exceeded_quota(struct call *call, const struct limit *l)
+{
+    struct buf b;
+    if (!l)
+        return;
+    buf_open(&b, &call->node->alloc);
+    buf_format(&b, "this would exceed the quota of %s", l->rule.name.len ? "" : "all keys");
+    percent_encode(l->rule.name, "/", &b);
+    if (l->rule.keys_max)
+        buf_format(&b, ", at most %lld keys", (long long)l->rule.keys_max);
+    if (l->rule.bytes_max)
+        buf_format(&b, ", at most %lld bytes", (long long)l->rule.bytes_max);
+    buf_text(&b, "; delete what is no longer needed, or have root raise it");
+    call->over_quota = arena_take_text(&call->arena, &b);
+}
+
 static void encode_problem(struct call *call, enum err e, const char *detail,
                            struct http_answer *out)
 {
@@ -311,6 +329,8 @@ static void encode_problem(struct call *call, enum err e, const char *detail,
         encode = http_build_ofrep_error;
     if (!detail && e == call->caller.err)
         detail = call->caller.why;
+    if (!detail && e == ERR_QUOTA_EXCEEDED)
+        detail = call->over_quota;
     (encode ? encode : http_build_error)(e, detail, &call->node->turn, out);
 }
 
@@ -725,6 +745,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
      * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
+    call_note_exceeded_quota(call, reply->exceeded);
     if (call->caller.reach)
         auth_reconcile_on_reply(call, reply);
     else if (reply->err && call->node->subsystems.hooks->regions->moved(call, reply->err))

@@ -118,6 +118,7 @@ struct call {
     struct loop_timer deadline;  /* fires at the gRPC client's timeout */
     const struct cors *cors;     /* in the arena; NULL if the responses need no CORS headers */
     const char *refusal;         /* in the arena: why a raw write is refused, or NULL */
+    const char *over_quota;      /* in the arena: the detail of ERR_QUOTA_EXCEEDED, or NULL */
     struct caller caller;
     struct slow_trace slow;
     /* In the arena: X-Confman-Project, and X-Confman-Environment if both are given. */
@@ -244,6 +245,8 @@ void call_allow_any_origin(struct call *call);
 /* Responds with the error in the protocol's format. `detail` may be NULL. For
  * ERR_METHOD_NOT_ALLOWED it lists the allowed methods, and also becomes the Allow header. */
 void call_refuse_http(struct call *call, enum err e, const char *detail);
+/* Lets the call's ERR_QUOTA_EXCEEDED name this quota, which may be NULL. */
+void call_note_exceeded_quota(struct call *call, const struct limit *l);
 /* To send a gRPC message, encode it into the buffer from call_message_begin, then call
  * call_message_end. */
 struct buf *call_message_begin(struct call *call);

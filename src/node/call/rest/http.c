@@ -435,7 +435,10 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call->rest->outbound_bytes_max = admit_safe_response_size(call);
     n->state.serve->answering = call;
     n->state.serve->secret_withheld = false;
-    rest_encode_response(call->rest, n->machine.kv, reply, &call->arena, &a);
+    if (reply->exceeded)
+        http_build_error(reply->err, call->over_quota, &call->arena, &a);
+    else
+        rest_encode_response(call->rest, n->machine.kv, reply, &call->arena, &a);
     n->state.serve->answering = NULL;
     call->rest->outbound = NULL;
     if (n->state.serve->secret_withheld || call->work != before)

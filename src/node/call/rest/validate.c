@@ -23,7 +23,10 @@ static enum err dry_run(void *context, const struct request *r)
     struct call *call = context;
     if (call->rest->override_region.len)
         return call->node->subsystems.hooks->regions->overrides(call, r);
-    return replica_dry_run(call->node, r);
+    enum err e = replica_dry_run(call->node, r);
+    if (e == ERR_QUOTA_EXCEEDED)
+        call_note_exceeded_quota(call, limit_exceeded(call->node->machine.limit));
+    return e;
 }
 
 /* True if secrets must be left out of the response for now. A lagging member may not know that the
@@ -161,6 +164,8 @@ bool call_validate_write(struct call *call)
     struct http_answer a;
     if (!call->rest || rest_check(call->rest, n->machine.kv, &call->arena, &a))
         return true;
+    if (call->over_quota)
+        http_build_error(ERR_QUOTA_EXCEEDED, call->over_quota, &call->arena, &a);
     call_answer_http(call, &a);
     return false;
 }
