@@ -5,7 +5,8 @@ import { address } from "./view.js";
 /**
  * @typedef {import("./health.js").Problem} Problem
  * @typedef {{check: string, severity: string, title: string, action: string,
- *   since?: string, repeats?: boolean, service?: string, namespace?: string}} Finding
+ *   since?: string, repeats?: boolean, service?: string, namespace?: string,
+ *   environments?: string[]}} Finding
  * @typedef {{checks: string[], member?: string, reason: string}} Gap
  * @typedef {{writable: boolean, copy?: boolean, members: any[], findings: Finding[],
  *   not_checked: Gap[], cluster_ca?: boolean, summary: string, writes: string,

@@ -16,6 +16,7 @@ import {
   since,
 } from "./dom.js";
 import { health, onHealth, recheck } from "./health.js";
+import { versions } from "./history.js";
 import { call, get, peek, queryOf } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
@@ -133,25 +134,58 @@ const diagnose = (instances) => {
 };
 
 /**
- * Returns the changes under the prefix "NAME/" that were made shortly before the service failed.
- * @type {(name: string, time?: string) => Promise<any[]>}
+ * True if one of the `nearer` environments hid each value that the event changed.
+ * @type {(event: any, nearer: string[]) => Promise<boolean>}
  */
-const suspects = async (name, time) => {
+const isOverridden = async ({ changes, revision, more }, nearer) => {
+  /** @type {(change: any, environment: string) => Promise<boolean>} */
+  const hides = ({ kind, name }, environment) =>
+    versions(kind, name, environment, revision, 1).then(
+      ({ items: [own] }) => !!own && !own.deleted,
+      () => false,
+    );
+  for (const c of changes) {
+    const places = ["config", "flag"].includes(c.kind) ? nearer : [];
+    if (!(await Promise.all(places.map((x) => hides(c, x)))).includes(true)) return false;
+  }
+  return !more;
+};
+
+/**
+ * Returns the newest events that reach the first environment, or without one those of all.
+ * @type {(query: string, environments: string[]) => Promise<any[]>}
+ */
+const readSuspects = async (query, environments) => {
+  const lists = (environments.length ? environments : [""]).map(async (environment, i) => {
+    const scope = environment && `&${queryOf({ environment })}`;
+    /** @type {any[]} */
+    const events = (await peek(`/v1/timeline?${query}${scope}`))?.items ?? [];
+    const hidden = await Promise.all(events.map((e) => isOverridden(e, environments.slice(0, i))));
+    return events.filter((_, k) => !hidden[k]);
+  });
+  const all = (await Promise.all(lists)).flat();
+  return addValues(all.sort((a, b) => Date.parse(b.time) - Date.parse(a.time)).slice(0, 3));
+};
+
+/**
+ * Returns the changes under the prefix "NAME/" that reached the service shortly before it failed.
+ * @type {(finding?: import("./findings.js").Finding, time?: string) => Promise<any[]>}
+ */
+const suspects = async (finding, time) => {
   // The bound is exclusive, and a change in the millisecond of the failure counts.
   const until = Date.parse(time || "") + 1;
-  if (!until) return [];
+  if (!until || !finding) return [];
+  const { service, environments = [] } = finding;
   // A draft changes nothing until it is published.
   const kind = "config,flag,secret,rollout,schema,guard,maintenance";
-  const query = queryOf({ prefix: `${name}/`, kind, since: until - CAUSE_MS, until, limit: 3 });
+  const query = queryOf({ prefix: `${service}/`, kind, since: until - CAUSE_MS, until, limit: 3 });
   // Each refresh of the findings asks again, so the response is cached for a while.
-  if (!suspected.has(query)) {
-    suspected.set(
-      query,
-      peek(`/v1/timeline?${query}`).then((page) => addValues(page ? page.items : [])),
-    );
-    setTimeout(() => suspected.delete(query), SUSPECTS_MS);
+  const id = `${query} ${environments}`;
+  if (!suspected.has(id)) {
+    suspected.set(id, readSuspects(query, environments));
+    setTimeout(() => suspected.delete(id), SUSPECTS_MS);
   }
-  return suspected.get(query);
+  return suspected.get(id);
 };
 
 /**
@@ -171,14 +205,15 @@ function endpointOf({ host, port }) {
  */
 export async function explainServices(report) {
   const worst = (report?.findings || []).filter((f) => f.service && f.severity !== "advice");
-  const explained = worst.slice(0, PROBLEMS_MAX).map(async ({ title, service, namespace }) => {
-    const name = service || "",
+  const explained = worst.slice(0, PROBLEMS_MAX).map(async (finding) => {
+    const { title, service: name = "", namespace } = finding,
       found = diagnose(await peek(explainPath({ name, namespace: namespace || DEFAULT_NS }))),
-      [cause] = await suspects(name, found.since);
+      [cause] = await suspects(finding, found.since);
     const gap = cause && ago(cause.time, Date.parse(found.since || ""));
+    const where = cause?.changes[0].environment;
     const began = cause
       ? ` It began ${gap} after ${subjectOf(cause)} ` +
-        `changed${cause.words ? ` (${cause.words})` : ""}.`
+        `changed${where ? ` in ${where}` : ""}${cause.words ? ` (${cause.words})` : ""}.`
       : "";
     const more = found.why ? { more: found.why + began } : {};
     return { title, since: found.since, cause, ...more };
@@ -393,7 +428,10 @@ function serviceDrawer(view) {
     if (!s.name) return;
     try {
       const found = worstFirst(await get(explainPath(s))),
-        before = await suspects(s.name, diagnose(found).since);
+        { findings = [] } = health.report ?? (await peek("/v1/doctor")) ?? {},
+        isOfIt = (/** @type {any} */ f) =>
+          f.service === s.name && f.namespace === (s.namespace || DEFAULT_NS),
+        before = await suspects(findings.find(isOfIt), diagnose(found).since);
       if (idOf(s) !== idOf(opened())) return;
       instances = found;
       update(

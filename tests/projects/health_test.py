@@ -1,5 +1,6 @@
 """What `doctor` and `status` say about limits, quotas and services, to root and to a team."""
 import json
+import shlex
 
 from lib.node import Node, wait_until
 from lib.projects import ProjectTest, Team, add_user
@@ -52,6 +53,13 @@ class HealthTest(ProjectTest):
         self.other.rest["developer"].set_config("bank/a", 1, "dev")
         self.refused(507, "quota_exceeded", self.other.rest["developer"], "PUT",
                      "config/bank/b?environment=dev", dict(value=1))
+        token = self.other.tokens["developer"]
+        for more in (), ("--dry-run",):
+            said = self.node.cli.run("config", "set", "bank/b", "1", "-e", "dev", *more,
+                                     token=token)
+            self.assertIn("confman status --all", said.stderr)
+            self.assertIn("quota of bank/, at most 1 keys", said.stderr)
+        self.assertIn("quota of bank/", self.node.cli.run("status", "--all", token=token).stdout)
         title = "The quota of bank/ is full: 1 of 1 keys"
         for rest in self.root, self.other.rest["developer"]:
             self.assertEqual(self.titles(rest, "limits"), [title])
@@ -70,7 +78,8 @@ class HealthTest(ProjectTest):
         for i in range(4):
             self.assertNotIn("except", self.root.get("doctor")["writes"])
             self.root.put("keys/plain/%d" % i, b"x" * 220)
-        self.root.expect(507, "PUT", "keys/plain/4", b"x" * 220)
+        refusal = self.root.expect(507, "PUT", "keys/plain/4", b"x" * 220)
+        self.assertIn("quota of plain/, at most 1000 bytes", refusal.text)
         self.assertIn("The quota of plain/ is full", self.titles(self.root, "limits")[0])
 
     def test_a_full_quota_on_all_keys_stops_writes(self):
@@ -102,6 +111,19 @@ class HealthTest(ProjectTest):
         expect("has no instance")
         app.register("shop", ns="dev", port=1, ttl_s=3600)
         self.assertEqual(self.titles(self.root, "services"), [])
+
+    def test_what_doctor_advises_for_a_service_works_as_printed(self):
+        for name, title, token in (("bank", "bank in prod", self.other.tokens["developer"]),
+                                   ("it's $x", "it's $x", self.token)):
+            one = dict(instance_id=self.root.register(name, port=1, ttl_s=3600))
+            self.root.post("heartbeat", dict(one, status="critical", output="no database"))
+            found, = (f for f in self.root.get("doctor")["findings"]
+                      if f["title"] == "The service %s is down" % title)
+            words = shlex.split(found["action"].partition(": confman ")[2])
+            for project in "", "bank":
+                cli = self.node.cli.using(token=token, env={"CONFMAN_PROJECT": project})
+                self.assertIn("no database", cli.run(*words).stdout)
+            self.root.post("deregister", one)
 
 
 def test_many_services_are_counted_and_the_worst_named() -> None:

@@ -87,7 +87,7 @@ def test_a_problem_is_solved_only_when_it_is_over(hook: Hook) -> None:
     with sealed_node(args=QUICK) as node:
         hook.add_to(node.rest, events=["problem"])
         forecast = "confman/problem/open/" + "0" * 16
-        node.etcd.put(forecast, "limits\n\n0\nforecast\nThe store will be full in about 2 days")
+        node.etcd.put(forecast, "limits\n\n0\nforecast\n\n\nThe store will be full in 2 days")
         revision = node.etcd.put("confman/sink/s/runner", "{}")
         status = json.dumps(dict(revision=revision, state="failing"))
         node.etcd.put("confman/sink/s/status", status)
@@ -130,6 +130,28 @@ def test_a_problem_that_stops_writes_is_told(hook: Hook, args: tuple[str, ...]) 
         else:
             node.rest.put("quotas/prefix/", dict(max_keys=1))
         hook.hear("The NOSPACE alarm is raised" if args else "The quota of all keys is full")
+
+
+def test_a_team_is_told_of_its_own_problems(hook: Hook) -> None:
+    with Hook() as cluster, sealed_node(args=(*QUICK, "--bcrypt-cost", "4",
+                                              "--notify-allow", hook.endpoint)) as node:
+        root = enable_auth(node)
+        shop, _ = Team(root, "shop"), Team(root, "bank")
+        cluster.add_to(root)
+        hook.add_to(shop.rest["owner"], "?project=shop", events=["default", "problem.gone"])
+        for name, ns in ("bank", "default"), ("shop", "bank"), ("shop", "default"):
+            one = root.register(name, ns=ns, port=1, ttl_s=3600)
+            root.post("heartbeat", dict(instance_id=one, status="critical"))
+        for name in "bank", "shopping", "shop":
+            fill_quota(root, name)
+        for text in ("bank in prod", "shop in bank", "shop in prod", "of bank/", "of shopping/",
+                     "of shop/"):
+            cluster.hear(text)
+        root.delete("quotas/prefix/shop%2F")
+        hook.hear("Problem solved: The quota of shop/ is full")
+        assert sorted(text.split(". ")[0] for text in hook.told("New problem")) == [
+            "New problem: The quota of shop/ is full: 2 of 2 keys",
+            "New problem: The service shop in prod is down"]
 
 
 def age_keys(root: Any, account: str, days: int) -> None:

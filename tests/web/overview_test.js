@@ -213,6 +213,43 @@ module.exports = {
     await close(root);
   },
 
+  async views_overview_blames_only_a_change_that_reaches_the_service() {
+    const page = await openShop("root", "#/configs");
+    const send = (...words) =>
+      page.evaluate(async (x) => (await import("./http.js")).call(...x), words);
+    const changes = [
+      ["hidden", "prod"],
+      ["inherited", "default"],
+      ["hidden", "default"],
+      ["elsewhere", "dev"],
+    ].map(([name, environment]) => `/v1/config/kiln/${name}?environment=${environment}`);
+    await send("PUT", "/v1/projects/kiln", { review: [] });
+    for (const path of changes) await send("PUT", path, { value: 1 });
+    const one = await send("POST", "/v1/register", { service: "kiln", port: 1, ttl_s: 3600 });
+    const { instance_id } = one;
+    try {
+      await send("POST", "/v1/heartbeat", { instance_id, status: "critical", output: "Cold" });
+      await page.visit("#/overview");
+      const card = page.locator(".problems li", { hasText: "The service kiln in prod is down" });
+      await card.getByText("after kiln/inherited changed in default").waitFor();
+      const out = await page.getByRole("button", { name: "root: sign out" }).boundingBox();
+      assert.ok(out.y + out.height <= page.viewportSize().height, "the footer is in view");
+      await card.getByRole("link", { name: "See instances" }).click();
+      await page.see("kiln/inherited");
+      await page.see("Changed shortly before");
+      assert.doesNotMatch(await page.locator("body").innerText(), /elsewhere/);
+      await page.visit("#/timeline?project=kiln");
+      await page.see("Timeline of kiln");
+      await page.see("kiln/elsewhere");
+      assert.doesNotMatch(await page.locator("main").innerText(), /payment/);
+    } finally {
+      await send("POST", "/v1/deregister", { instance_id });
+      for (const path of changes) await send("DELETE", path);
+      await send("DELETE", "/v1/projects/kiln");
+    }
+    await close(page);
+  },
+
   async a_failed_check_is_a_problem() {
     const page = await open("");
     await page.route(/\/v1\/(rollouts|mesh)\b/, (route) =>

@@ -93,8 +93,10 @@ bool notify_event_name_is_valid(struct span name)
 
 bool notify_target_wants(const struct notify_target *t, const struct event *e)
 {
-    /* Projects have their own targets, so the cluster's get their events only if they ask. */
-    bool by_default = e->is_default && span_equal(t->project, e->project);
+    /* Projects have their own targets, so the cluster's get their events only if they ask. But
+     * they get all problems, some of which only root can solve. */
+    bool by_default = e->is_default && (span_equal(t->project, e->project) ||
+                                        (!t->project.len && e->kind == EVENT_PROBLEM_FOUND));
     if (event_rows[e->kind].told == EVENT_TOLD_NEVER ||
         (t->environments.n && e->environment.len && !project_has(t->environments, e->environment)))
         return false;

@@ -221,6 +221,8 @@ static size_t list_quotas(struct node *n, const struct capacity *c, struct docto
                                 .limit = l->rule.keys_max,
                                 .full = has_no_room_for_keys(l),
                                 .trend = trend_summarize(&t.keys, now_s, l->keys) };
+        struct span owner = project_name_of(ARENA_JOIN(&n->turn, u.prefix, SPAN("/")));
+        u.project = project_exists(n->machine.kv, owner) ? owner : SPAN_NONE;
         if (u.limit)
             out[count++] = u;
         u.name = "bytes";

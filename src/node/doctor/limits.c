@@ -106,6 +106,7 @@ static void check_use(struct doctor_report *r, const struct doctor_use *u)
     f->action = advise(u);
     f->subject = ARENA_JOIN(r->arena, span_text(u->name), u->prefix);
     f->workload = !u->member;
+    f->project = u->project;
     f->forecast = !is_short;
     /* The fullest member stands for all, and may be another one at the next check. */
     f->shared = true;

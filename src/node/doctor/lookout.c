@@ -13,7 +13,7 @@
 #include "core/txn/txn.h"
 #include "node/replica/replica.h"
 
-/* OPEN is followed by the problem's hash. Its value has five lines; see describe. EXPIRING is
+/* OPEN is followed by the problem's hash. Its value has seven lines; see describe. EXPIRING is
  * followed by the time of the expiry, the days of notice and the object's hash. */
 #define OPEN "confman/problem/open/"
 #define EXPIRING "confman/problem/expiring/"
@@ -172,7 +172,8 @@ static void scan_accounts(struct node *n, struct lookout *w)
 /* What the key of an open problem holds. */
 struct problem {
     struct span check, member, topic, title;
-    struct span mark; /* "local", "forecast" or empty; see struct doctor_finding */
+    struct span project, environment; /* may be empty */
+    struct span mark;                 /* "local", "forecast" or empty; see struct doctor_finding */
 };
 
 static struct problem describe(const struct doctor_finding *f, struct arena *arena)
@@ -184,6 +185,8 @@ static struct problem describe(const struct doctor_finding *f, struct arena *are
         .topic =
             arena_format_span(arena, "%llx", (unsigned long long)hash_parts(f->subject, member, 0)),
         .title = span_text(f->title),
+        .project = f->project,
+        .environment = f->n_environments ? f->environments[0] : SPAN_NONE,
         .mark = span_text(f->local      ? "local"
                           : f->forecast ? "forecast"
                                         : ""),
@@ -192,8 +195,9 @@ static struct problem describe(const struct doctor_finding *f, struct arena *are
 
 static struct span encode(struct problem p, struct arena *arena)
 {
-    return arena_format_span(arena, "%.*s\n%.*s\n%.*s\n%.*s\n%.*s", SPAN_ARG(p.check),
+    return arena_format_span(arena, "%.*s\n%.*s\n%.*s\n%.*s\n%.*s\n%.*s\n%.*s", SPAN_ARG(p.check),
                              SPAN_ARG(p.member), SPAN_ARG(p.topic), SPAN_ARG(p.mark),
+                             SPAN_ARG(p.project), SPAN_ARG(p.environment),
                              SPAN_ARG(utf8_truncate(p.title, EVENT_DETAILS_MAX)));
 }
 
@@ -204,6 +208,8 @@ static struct problem decode(struct span value)
     p.member = span_cut(&value, '\n');
     p.topic = span_cut(&value, '\n');
     p.mark = span_cut(&value, '\n');
+    p.project = span_cut(&value, '\n');
+    p.environment = span_cut(&value, '\n');
     p.title = value;
     return p;
 }
@@ -269,13 +275,16 @@ static struct event event_of_finding(const struct doctor_report *r, const struct
         };
     }
     return (struct event){ .kind = EVENT_PROBLEM_FOUND,
+                           .project = f->project,
+                           .environment = describe(f, r->arena).environment,
                            .details = arena_format_span(r->arena, "%s. %s", f->title, f->action) };
 }
 
-/* A finding can name any object, so its event is only for those who may read its key. */
+/* A finding can name any object, so its event is only for those who may read its key. That of
+ * a project names only what all its members may read. */
 static void record_problem(struct node *n, struct txn *t, struct span key, struct event e)
 {
-    if (e.kind != EVENT_ROTATION_STUCK)
+    if (e.kind != EVENT_ROTATION_STUCK && !e.project.len)
         e.keys = (struct event_keys){ &key, 1 };
     record(n, t, key, &e);
 }
@@ -347,7 +356,10 @@ static void note_open(struct round *x, const struct doctor_report *r, const stru
         record(n, &t, kv_key(v), NULL);
     else
         record_problem(n, &t, kv_key(v),
-                       (struct event){ .kind = EVENT_PROBLEM_GONE, .details = p.title });
+                       (struct event){ .kind = EVENT_PROBLEM_GONE,
+                                       .project = p.project,
+                                       .environment = p.environment,
+                                       .details = p.title });
 }
 
 void lookout_note_report(struct node *n, struct lookout *w, const struct doctor_report *r)

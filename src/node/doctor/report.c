@@ -84,6 +84,7 @@ static void write_finding(const struct doctor_finding *f, struct jsonw *w)
         jsonw_put_string(w, "scope", "workload");
     jsonw_put_text_if_set(w, "service", f->service);
     jsonw_put_text_if_set(w, "namespace", f->name_space);
+    jsonw_put_texts_if_set(w, "environments", f->environments, f->n_environments);
     jsonw_put_bool_if_set(w, "repeats", f->repeats);
     jsonw_put_string(w, "title", f->title);
     jsonw_put_string(w, "action", f->action);

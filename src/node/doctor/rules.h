@@ -62,7 +62,7 @@ enum doctor_use_kind {
 struct doctor_use {
     enum doctor_use_kind kind;
     const char *name;
-    struct span prefix;                 /* of a quota */
+    struct span prefix, project;        /* of a quota; the project may be empty */
     const struct doctor_member *member; /* the fullest one, if each member has this limit */
     int64_t used, limit;
     bool bytes, full;
@@ -221,6 +221,10 @@ struct doctor_finding {
      * make the cluster unhealthy, unless it stops all writes. */
     bool workload;
     struct span service, name_space; /* the service that it is about, or empty */
+    struct span project;             /* that owns the service or the quota, or empty */
+    /* The environment of a project's service, and then those that it inherits from. */
+    const struct span *environments;
+    size_t n_environments;
     /* These are for lookout.c. */
     bool shared;        /* `member` is no part of the problem's identity */
     bool local;         /* only the member itself can find it */

@@ -3,6 +3,7 @@
 #include "base/format.h"
 #include "base/text.h"
 #include "core/catalog/browse.h"
+#include "core/project/plan.h"
 #include "node/call/pipeline.h"
 #include "node/registry/registry.h"
 
@@ -53,7 +54,40 @@ static struct span unescape(struct span name, struct arena *arena)
     return utf8_valid(text) ? text : name;
 }
 
-static void report(struct doctor_report *r, enum state state, const struct found *x)
+/* Returns the text as one word of a shell's command. */
+static const char *quote(struct span text, struct arena *arena)
+{
+    struct buf b;
+    const char *plain = arena_text(arena, text);
+    if (strspn(plain, "abcdefghijklmnopqrstuvwxyz0123456789._-") == text.len)
+        return plain;
+    buf_open(&b, arena->alloc);
+    for (size_t i = 0; i < text.len; i++)
+        buf_span(&b, text.data[i] == '\'' ? SPAN("'\\''") : span_of(text.data + i, 1));
+    return arena_format(arena, "'%s'", arena_take_text(arena, &b));
+}
+
+/* Returns the environment whose instances of a project's service are in `ns`, and sets *p. It is
+ * empty for other services. */
+static struct span find_environment(const struct kv *kv, struct span service, struct span ns,
+                                    struct arena *arena, struct project *p)
+{
+    struct kv_range_result all = project_list(kv, arena);
+    struct span quoted = ARENA_JOIN(arena, SPAN("\""), service, SPAN("\""));
+    for (size_t i = 0; i < all.n; i++) {
+        if (!span_contains(kv_value(all.items[i]), quoted) ||
+            !project_parse_listed(all.items[i], arena, p) || !project_has(p->services, service))
+            continue;
+        struct project_names names = project_environment_names(kv, p, arena);
+        for (size_t k = 0; k < names.n; k++)
+            if (span_equal(project_service_namespace(kv, p, names.items[k], arena), ns))
+                return names.items[k];
+    }
+    return SPAN_NONE;
+}
+
+static void report(const struct kv *kv, struct doctor_report *r, enum state state,
+                   const struct found *x)
 {
     static const char *const words[] = { [DOWN] = "is down",
                                          [TAKEN_OUT] = "has no instance in service",
@@ -63,8 +97,14 @@ static void report(struct doctor_report *r, enum state state, const struct found
     struct span ns = unescape(x->ns, r->arena);
     struct span name =
         s->instances.n ? catalog_service_name(s, r->arena) : unescape(s->key, r->arena);
+    struct project p;
+    struct span environment = find_environment(kv, s->key, ns, r->arena, &p);
+    struct span place = environment.len ? environment : ns;
     const char *where =
-        span_is(ns, CATALOG_NS) ? "" : arena_format(r->arena, " in %.*s", SPAN_ARG(ns));
+        span_is(place, CATALOG_NS) ? "" : arena_format(r->arena, " in %.*s", SPAN_ARG(place));
+    const char *explain =
+        arena_format(r->arena, "To see which checks fail: confman service explain %s --ns %s",
+                     quote(name, r->arena), quote(ns, r->arena));
     const char *what = state == PARTLY_DOWN ? arena_format(r->arena, "has %u of %u instances down",
                                                            x->critical, s->instances.n)
                                             : words[state];
@@ -74,7 +114,7 @@ static void report(struct doctor_report *r, enum state state, const struct found
     struct doctor_finding *f = doctor_add(r, DOCTOR_SERVICES, severity, NULL,
                                           "The service %.*s%s %s", SPAN_ARG(name), where, what);
     f->action = state == TAKEN_OUT ? "All its instances are in maintenance, so lookups find none."
-                : state != EMPTY   ? "To see which checks fail: confman service explain"
+                : state != EMPTY   ? explain
                 : s->hidden.n      ? "Its instances have been failing for so long that they are "
                                      "hidden. Start them, or deregister them."
                                    : "Its last instance was deregistered. If that is intended, "
@@ -83,6 +123,12 @@ static void report(struct doctor_report *r, enum state state, const struct found
     f->subject = ARENA_JOIN(r->arena, x->ns, SPAN("/"), s->key);
     f->service = name;
     f->name_space = ns;
+    if (environment.len) {
+        struct span *sources = ARENA_ARRAY(r->arena, struct span, ENVIRONMENT_LEVELS_MAX + 1);
+        f->project = p.name;
+        f->environments = sources;
+        f->n_environments = project_sources(kv, environment, r->arena, sources);
+    }
     /* Failures of single instances are routine, and the lookups avoid them. */
     f->untold = state == PARTLY_DOWN || state == DEGRADED;
     r->empty_services += state == EMPTY;
@@ -122,7 +168,7 @@ void doctor_check_services(struct node *n, struct doctor_reader reader, struct d
     for (enum state state = DOWN; state < WELL; state++) {
         size_t named = counts[state] < room ? counts[state] : room;
         for (size_t i = 0; i < named; i++)
-            report(r, state, &found[state][i]);
+            report(n->machine.kv, r, state, &found[state][i]);
         room -= named;
         counts[state] -= named;
         rest += state == EMPTY ? 0 : counts[state];
