@@ -119,9 +119,11 @@ class Federation(contextlib.ExitStack):
             if r is self.regions[0] and not fenced and \
                     r.get("regions").get("failover", {}).get("mode") == "manual":
                 r.do("POST", "regions:failover-mode", dict(mode="unfenced"))
-        # The home writes this key on its own, which would disturb a test that counts writes.
+        # Leaders write these keys on their own, which would disturb a test that counts writes.
         if all(r.get("cluster")["level"] >= 33 for r in self.regions):
             eventually(lambda: self.regions[0].count("confman/migrated"), "the key is written")
+            eventually(lambda: all(r.count("confman/timeline/seen/region/") == len(self.regions)
+                                   for r in self.regions), "each region has noted the others")
         self.settle()
         return self.regions
 

@@ -66,12 +66,13 @@ class Leaving(unittest.TestCase):
         eu.do("PUT", "keys/r/k", "v")
         us.sees("r/k", "v")
         both.settle()
+        # This may have to build the library, which can take longer than the watches last.
+        library = self.enterContext(contextlib.closing(Driver(us.door.endpoint)))
         listed, configs, local = (watch(self, us, *keys) for keys in (
             (b"r/", b"r0"), (b"confman/config/", b"confman/config0"), (b"local",)))
         for stream in (listed, configs, local):
             self.assertTrue(next(stream).created)
         streams = [events(self, us, path) for path in ("subscribe?prefix=", "watch?prefix=")]
-        library = self.enterContext(contextlib.closing(Driver(us.door.endpoint)))
         library.ask("copy", "default", "-", 0)
         eventually(lambda: "first" in library.ask("cget", "k"))
         proxy = xds(self, us)
