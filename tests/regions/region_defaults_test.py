@@ -76,6 +76,11 @@ def test_automatic_failover_works_more_than_once() -> None:
             with f.without(lost):
                 eventually(lambda: home(ap) == heir.name and writes(ap))
                 assert not writes(lost)
+                moved = f"The home was moved to {heir.name}: confman/ from {lost.name}"
+                for region, sentence in (heir, moved + ", automatically"), (ap, moved):
+                    eventually(lambda: sentence in [
+                        item["changes"][0]["sentence"]
+                        for item in region.get("timeline?kind=region")["items"]])
         gauges = us.door.metrics()
         assert gauges["confman_region_fencing"] == 1
         assert gauges["confman_region_failover_seconds"] == 3
