@@ -57,6 +57,14 @@ class EventsTest(ProjectTest):
         self.root.post("/v3/kv/compaction", dict(revision=item["revision"], physical=True))
         self.assert_told(query, *events)
 
+    def test_a_draft_has_its_authors_reason(self) -> None:
+        number = self.shop.rest["developer"].post("txn?as=draft", dict(
+            change_log="Traffic", changes=[config("shop/pool")]))["id"]
+        for verb in "approve", "publish":
+            self.shop.rest["approver"].post(f"drafts/{number}:{verb}", {})
+        events = told(self.shop.rest["viewer"], f"kind=draft&name={number}")
+        self.assertEqual([reason for _, _, reason in events], ["Traffic"] * 3)
+
     def test_a_draft_is_rejected_or_withdrawn(self) -> None:
         for who, method, verb, action in (("approver", "POST", ":reject", "rejected"),
                                           ("developer", "POST", ":reject", "withdrawn"),
@@ -66,7 +74,7 @@ class EventsTest(ProjectTest):
             name = draft.replace("drafts/", "Draft ")
             self.assert_told(
                 query, (f"{name} waits for review in prod: shop/never", "shop-developer", "No"),
-                (f"{name} was {action} in prod: shop/never", "shop-" + who, "No"))
+                (f"{name} was {action} in prod: shop/never", "shop-" + who, ""))
 
     def test_a_scheduled_draft_fails(self) -> None:
         rest = self.shop.rest["developer"]
@@ -101,6 +109,35 @@ class EventsTest(ProjectTest):
         self.assertEqual(told(self.root, query + "&environment=dev"),
                          [(waits + "dev: shop/c", "root", "Tie shop/a to bank/b")])
 
+    def test_an_owner_sees_no_reason_that_concerns_another_projects_secret(self) -> None:
+        _, query = self.propose(self.root, "Tie shop/d to bank's", config("shop/d"), dict(
+            kind="secret", namespace="bank", path="prod/db", data=dict(key="p")))
+        self.assertEqual([e[2] for e in told(self.shop.rest["owner"], query + "&project=shop")],
+                         [""])
+
+    def test_large_drafts_are_listed_whole(self) -> None:
+        changes = [config(f"shop/many/{i}", "dev") for i in range(400)]
+        numbers = [self.propose(self.root, "Many", *changes)[0].split("/")[1] for _ in range(3)]
+        events = told(self.shop.rest["viewer"], "kind=draft&prefix=shop/many/")
+        self.assertEqual([sentence.split()[1] for sentence, _, _ in events], numbers)
+
+    def test_a_rollout_is_held(self) -> None:
+        self.root.put("flags/shop.held?environment=dev", FLAG)
+        number = self.root.post("rollouts", dict(
+            change_log="Slowly", bake_s=0, waves=[dict(percent=10), {}], gates=[dict(person=1)],
+            changes=[dict(kind="flag", key="shop.held", environment="dev",
+                          value=dict(FLAG, defaultVariant="off"))]))["id"]
+        path, owner = f"rollouts/{number}", self.shop.rest["owner"]
+        wait_until(lambda: self.root.get(path)["state"] == "held", 60, "it is held")
+        query, subject = f"kind=rollout&name={number}", "The rollout of shop.held"
+        self.assert_told(query, (
+            f"{subject} was started in dev (rollout {number})", "root", "Slowly"), (
+            f"{subject} is held in dev (rollout {number})", "rollout",
+            "wave 1 has 0 of 1 approvals"))
+        owner.post(path + ":approve", {})
+        advanced = f"{subject} has advanced in dev (rollout {number}, wave 1 of 2)", "rollout", ""
+        wait_until(lambda: advanced in told(owner, query), 60, "it has advanced")
+
     def test_each_project_sees_its_own_part_of_a_rollout(self) -> None:
         names = "bank.new", "shop.new"
         for name in names:
@@ -128,9 +165,15 @@ class EventsTest(ProjectTest):
                            user="root:pw")
         self.node.cli.must("settings", "unset", "drafts-keep", user="root:pw")
         self.assertEqual(told(self.root, "kind=setting"), [
-            ("Setting drafts-keep was created", "root", "Room"),
-            ("Setting drafts-keep was deleted", "root", "")])
+            ("Setting drafts-keep was set to 77", "root", "Room"),
+            ("Setting drafts-keep was unset", "root", "")])
         self.assert_told("kind=setting")
+        self.node.cli.must("settings", "set", "rollout-hooks=ci=http://127.0.0.1:1/s3cret",
+                           user="root:pw")
+        item = self.root.get("timeline?kind=setting")["items"][0]
+        self.assertEqual(item["changes"], [dict(
+            kind="setting", action="set", name="rollout-hooks", page="#/settings",
+            sentence="Setting rollout-hooks was set")])
 
     def test_members_and_keys(self) -> None:
         query = "project=shop&kind=user,service%20account"
@@ -139,6 +182,34 @@ class EventsTest(ProjectTest):
         self.assertIn("Service account shop--ci was created", sentences)
         self.assertEqual([s for s in sentences if "bank" in s], [])
         self.assertEqual(told(self.bank.rest["owner"], query), [])
+
+    def test_an_owner_finds_members_and_keys_on_the_projects_page(self) -> None:
+        for kind, sentence in (("member", "User shop-owner was given a role: owner@shop"),
+                               ("key", "Service account shop--ci was created")):
+            for more in "", "&project=shop":
+                items = self.shop.rest["owner"].get(f"timeline?kind={kind}{more}")["items"]
+                pages = {c["sentence"]: c["page"] for item in items for c in item["changes"]}
+                self.assertIn(sentence, pages)
+                self.assertEqual(set(pages.values()), {"#/project?project=shop"})
+            self.assertEqual(told(self.shop.rest["prod"], "kind=" + kind), [])
+        self.assertEqual([e for e in told(self.root, "kind=member") if "User" in e[0]], [])
+
+    def test_no_link_names_a_project_that_does_not_exist(self) -> None:
+        self.node.cli.must("service-account", "set", "no--body", user="root:pw")
+        item, = self.root.get("timeline?name=no--body")["items"]
+        self.assertEqual(item["changes"][0]["page"], "#/access")
+
+    def test_no_undo_is_offered_for_a_projects_environment(self) -> None:
+        self.node.cli.must("environment", "set", "spare", user="root:pw")
+        for name, is_offered in ("dev", False), ("spare", True):
+            item, = self.root.get("timeline?kind=environment&name=" + name)["items"]
+            self.assertEqual("undo" in item, is_offered)
+
+    def test_maintenance_names_the_instance(self) -> None:
+        instance = self.root.post("register", dict(service="web", port=1, ttl_s=0))["instance_id"]
+        self.root.put("maintenance", dict(instance_id=instance))
+        (sentence, _, _), = told(self.root, "kind=maintenance")
+        self.assertRegex(sentence, "^Maintenance of instance [^/]+ of service web was begun")
 
     def test_the_server_lists_the_kinds(self) -> None:
         rest = self.shop.rest["viewer"]

@@ -184,13 +184,18 @@ def test_only_keys_that_are_news_are_told_and_nothing_else_is_written(hook: Hook
         for account in "shop--preview", "shop--replaced", "shop--week", "bank--week":
             age_keys(root, account, 5)
         hook.add_to(owner, "?project=shop")
-        hook.hear("Key shop--week expires soon")
+        hook.hear("Key week of shop in dev expires soon")
+        hook.hear("To replace it, run: confman project key rotate shop week --grace 1d")
         age_keys(root, "shop--month", 20)
-        hook.hear("Key shop--month expires soon")
+        hook.hear("Key month of shop in dev expires soon")
         age_keys(root, "shop--month", 8)
-        wait_until(lambda: len(hook.told("shop--month")) == 2, 60, "the second notice")
+        wait_until(lambda: len(hook.told("Key month")) == 2, 60, "the second notice")
         assert len(hook.told("expires")) == 3
         wait_until(lambda: root.metric(RECORDED) == 3, 60, "nothing else was recorded")
+        for query in "kind=key&name=week", "kind=notification":
+            assert {c["page"] for item in owner.get("timeline?" + query)["items"]
+                    for c in item["changes"]} == {"#/project?project=shop"}
+        node.cli.must(*"project key rotate shop week --grace 1d".split(), user="root:pw")
 
 
 def test_a_certificate_that_expires_soon_is_told(hook: Hook) -> None:

@@ -92,16 +92,18 @@ static struct events derive_flag(const struct event_write *w)
     return event_list_of_one(e, w->arena);
 }
 
-/* A setting that is unset keeps its record, without a value. */
+/* A setting that is unset keeps its record, without a value. A value with a URL is left out,
+ * because any part of a URL can be a credential. */
 static struct events derive_setting(const struct event_write *w)
 {
     struct event e = w->base;
     const struct jdoc *now = event_parse_object(w->now, w->arena);
+    struct span value = jdoc_get_text(now, "value");
+    e.kind = jdoc_get(now, "value") ? EVENT_SETTING_SET : EVENT_SETTING_UNSET;
+    e.number = 0;
     e.reason = jdoc_get_text(now, "reason");
-    if (!jdoc_get(now, "value"))
-        e.kind = EVENT_SETTING_DELETED;
-    else if (w->before && !jdoc_get(event_parse_object(w->before, w->arena), "value"))
-        e.kind = EVENT_SETTING_CREATED;
+    if (!span_contains(value, SPAN("://")) && value.len <= EVENT_DETAILS_MAX)
+        e.details = value;
     return event_list_of_one(e, w->arena);
 }
 
@@ -140,7 +142,7 @@ static struct events derive_share(const struct event_write *w)
 #define NO_OBJECT EVENT_KINDS
 
 /* `created` is the first of an OBJECT's three rows in event.def. Such a source needs no `derive`,
- * unless its events say more. */
+ * unless its events say more, or it has other rows. */
 static const struct source {
     enum keys_prefix_id prefix;
     enum event_kind created;
@@ -160,7 +162,7 @@ static const struct source {
     { KEYS_TRANSIT, EVENT_TRANSIT_KEY_CREATED, NULL, NULL },
     { KEYS_ACCOUNT, EVENT_ACCOUNT_CREATED, name_account, NULL },
     { KEYS_MAINTENANCE, EVENT_MAINTENANCE_CREATED, NULL, NULL },
-    { KEYS_SETTING, EVENT_SETTING_CREATED, NULL, derive_setting },
+    { KEYS_SETTING, EVENT_SETTING_SET, NULL, derive_setting },
     { KEYS_TARGET, EVENT_TARGET_CREATED, name_in_project, derive_target },
     { KEYS_SHARE, NO_OBJECT, NULL, derive_share },
     { KEYS_DRAFT, NO_OBJECT, NULL, event_derive_draft },

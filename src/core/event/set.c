@@ -173,6 +173,16 @@ static struct event_keys keys_of_draft(const struct jdoc *record, struct arena *
     return (struct event_keys){ keys, n };
 }
 
+/* The title comes second, because the server makes one up if the author gives none. An emergency's
+ * title is its reason. Why a draft was proposed does not say why it was dropped. */
+static struct span reason_of_author(const struct jdoc *record, enum event_kind kind)
+{
+    struct span log = jdoc_get_text(record, "change_log");
+    if (kind == EVENT_DRAFT_REJECTED || kind == EVENT_DRAFT_WITHDRAWN)
+        return SPAN_NONE;
+    return log.len && kind != EVENT_EMERGENCY ? log : jdoc_get_text(record, "title");
+}
+
 struct events event_derive_draft(const struct event_write *w)
 {
     struct span suffix, reason = SPAN_NONE;
@@ -185,7 +195,7 @@ struct events event_derive_draft(const struct event_write *w)
     if (kind == EVENT_KINDS)
         return (struct events){ NULL, 0 };
     const struct jdoc *record = event_parse_object(stored, w->arena);
-    reason = reason.len ? reason : jdoc_get_text(record, "title");
+    reason = reason.len ? reason : reason_of_author(record, kind);
     struct events parts = split(w->kv, keys_of_draft(record, w->arena), kv_key(stored), w->arena);
     for (struct event *e = parts.items; e < parts.items + parts.n; e++) {
         e->kind = kind;
@@ -195,7 +205,7 @@ struct events event_derive_draft(const struct event_write *w)
         e->key = w->base.key;
         e->number = id;
         e->object = arena_format_span(w->arena, "%lld", (long long)id);
-        e->reason = reason.len ? reason : jdoc_get_text(record, "change_log");
+        e->reason = reason;
     }
     return parts;
 }
@@ -211,6 +221,19 @@ static enum event_kind kind_of_step(struct span what)
         if (span_is(what, event_rows[k].action))
             return k;
     return EVENT_KINDS;
+}
+
+/* A new wave has only the wave's name in the place of a reason. A gate's reason begins with the
+ * name of the gate, which tells a reader something only for a query or a hook. */
+static struct span reason_of_step(const struct rollout_event *step, enum event_kind kind)
+{
+    struct span rest = step->why, gate = span_cut(&rest, ':');
+    bool names_gate = span_is(gate, rollout_gate_name(ROLLOUT_CLIENTS)) ||
+                      span_is(gate, rollout_gate_name(ROLLOUT_HEALTH)) ||
+                      span_is(gate, rollout_gate_name(ROLLOUT_PERSON));
+    if (kind == EVENT_ROLLOUT_ADVANCED)
+        return SPAN_NONE;
+    return names_gate && rest.len && !step->by.len ? span_from(rest, 1) : step->why;
 }
 
 /* Returns the events of the steps from `first` on. */
@@ -238,7 +261,7 @@ static struct events list_steps(const struct kv *kv, const struct rollout *r, si
             e->key = key;
             e->number = r->id;
             e->entry = event_entry_id(id, (int64_t)i);
-            e->reason = i ? step->why : r->plan.change_log;
+            e->reason = i ? reason_of_step(step, kind) : r->plan.change_log;
             e->details = arena_format_span(arena, "rollout %s%s", id.data, step->wave ? wave : "");
         }
     }

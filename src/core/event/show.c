@@ -5,17 +5,28 @@
 #include "core/project/project.h"
 #include "core/rollout/client_error.h"
 
-/* A project's members may see which of its secrets a draft changes (secret_draft.h). */
+/* Members can list their project's keys, environments and shares, whose records no role may read.
+ * They may also see which of its secrets a draft changes (secret_draft.h). */
+static bool is_listed_for_reader(const struct event *e, struct span key,
+                                 const struct event_reader *r)
+{
+    struct event subject;
+    if (e->is_of_set)
+        return event_subject_of_key(key, &subject) && subject.name_space.len &&
+               r->is_member(r->context, subject.name_space);
+    return (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
+            span_starts(key, keys_prefix(KEYS_ENV_OWN)) ||
+            span_starts(key, keys_prefix(KEYS_SHARE))) &&
+           e->project.len && r->is_member(r->context, e->project);
+}
+
 static bool may_read_all(const struct event *e, struct event_keys keys,
                          const struct event_reader *r)
 {
-    for (size_t i = 0; i < keys.n; i++) {
-        struct event subject;
+    for (size_t i = 0; i < keys.n; i++)
         if (!r->may_read(r->context, keys.items[i], SPAN_NONE) &&
-            !(e->is_of_set && event_subject_of_key(keys.items[i], &subject) &&
-              subject.name_space.len && r->is_member(r->context, subject.name_space)))
+            !is_listed_for_reader(e, keys.items[i], r))
             return false;
-    }
     return true;
 }
 
@@ -57,9 +68,7 @@ static bool viewer_may_read(const void *context, struct span key, struct span en
                 : !end.len && span_equal(p->key, key))
             return true;
     }
-    /* Members can list the project's keys and shares, whose records no role may read. */
-    return !end.len && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
-                        span_starts(key, keys_prefix(KEYS_SHARE)));
+    return false;
 }
 
 static bool viewer_is_member(const void *context, struct span project)

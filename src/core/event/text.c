@@ -49,7 +49,9 @@ bool event_list_has(struct span list, enum event_kind kind)
         bool is_whole = noun.len == item.len;
         if (is_name(noun, row->kind) && (is_whole || is_name(action, row->action)))
             return true;
-        if (span_is(item, "flag") && strcmp(row->kind, "segment") == 0)
+        /* Users know segments as a part of flags, and a project's accounts as its keys. */
+        if ((span_is(item, "flag") && strcmp(row->kind, "segment") == 0) ||
+            (span_is(item, "key") && strcmp(row->kind, "service account") == 0))
             return true;
     }
     return false;
@@ -80,8 +82,19 @@ const char *event_kind_names(struct arena *arena)
 
 /* ---- templates ---- */
 
+/* The path is NAMESPACE/SERVICE/HOST/ID. A whole host has no service. */
+static struct span describe_instance(struct span path, struct arena *arena)
+{
+    span_cut(&path, '/');
+    struct span service = span_cut(&path, '/'), host = span_cut(&path, '/');
+    return service.len ? ARENA_JOIN(arena, SPAN("instance "), path, SPAN(" of service "), service)
+                       : ARENA_JOIN(arena, SPAN("host "), host);
+}
+
 static struct span field_of(const struct event *e, struct span name, struct arena *arena)
 {
+    if (span_is(name, "instance"))
+        return describe_instance(e->object, arena);
     if (span_is(name, "number"))
         return arena_format_span(arena, "%lld", (long long)e->number);
     return span_is(name, "object")        ? e->object
@@ -100,7 +113,7 @@ static struct span fill(const char *start, const char *template, const struct ev
     bool is_empty = false;
     buf_open(&b, arena->alloc);
     buf_text(&b, start);
-    for (const char *at = template; *at; at++) {
+    for (const char *at = template; *at && *at != '|'; at++) {
         if (*at == '{') {
             const char *end = strchr(at, '}');
             struct span value = field_of(e, span_of(at + 1, (size_t)(end - at - 1)), arena);
@@ -128,7 +141,8 @@ struct span event_sentence(const struct event *e, struct arena *arena)
 
 struct span event_page(const struct event *e, struct arena *arena)
 {
-    return fill("#/", event_rows[e->kind].page, e, true, arena);
+    const char *page = event_rows[e->kind].page, *bar = strchr(page, '|');
+    return fill("#/", bar && !e->project.len ? bar + 1 : page, e, true, arena);
 }
 
 void event_write_json(struct jsonw *w, const struct event *e, struct arena *arena)

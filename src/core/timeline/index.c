@@ -229,7 +229,8 @@ static size_t add_write(struct timeline_index *x, const struct kv *kv, const str
     struct event subject;
     struct events events = { &subject, 1 }, log = events_outline_log(kv, v, &x->scratch);
     bool is_object = event_subject_of_key(key, &subject), is_entry = true;
-    if (!is_object && event_is_costly(kv, v, &x->scratch)) {
+    bool is_costly = !is_object && event_is_costly(kv, v, &x->scratch);
+    if (is_costly) {
         events.n = 0;
     } else if (!is_object) {
         events = events_of_past_write(kv, v, &x->scratch);
@@ -238,6 +239,8 @@ static size_t add_write(struct timeline_index *x, const struct kv *kv, const str
                                 !span_starts(key, keys_prefix(KEYS_ROLLOUT_STATE)));
     }
     struct index_entry e = tags_of(events.items, events.n);
+    if (is_costly)
+        e.kind = (event_first_of_kind(EVENT_DRAFT_PROPOSED) + 1) & 255;
     e.at_ms = arrival_ms(kv, v->mod_revision, kv_updated_ms(v));
     e.revision = v->mod_revision;
     e.key = kv_key_id(kv, key);
@@ -288,11 +291,8 @@ static void follow(struct timeline_index *x, const struct kv *kv)
 {
     enum { BATCH = 32 };
     const struct kv_version *writes[BATCH];
-    if (x->next.revision < kv_compact_revision(kv)) { /* Only a scan finds what was missed. */
-        x->next.revision = 0;
-        x->row = 0;
-        buf_reset(&x->scanned);
-    }
+    if (x->next.revision < kv_compact_revision(kv)) /* Only a scan finds what was missed. */
+        timeline_index_reset(x);
     for (size_t cost = 0; x->next.revision && cost < STEP_COST;) {
         size_t n = kv_past(kv, &x->next, writes, BATCH);
         for (size_t i = 0; i < n; i++)

@@ -4,6 +4,8 @@
 #include "base/text.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/origin.h"
+#include "core/keys/keys.h"
+#include "core/project/plan.h"
 
 enum { STEP_ENTRIES = 16 };
 
@@ -205,7 +207,7 @@ static const struct origin *find_origin(const struct look *x, const struct index
     return t->origin.draft ? &t->origin : NULL;
 }
 
-/* No undo switches a flag on. */
+/* No undo switches a flag on, or deletes a project's environment. */
 static bool is_undoable(const struct kv *kv, const struct kv_version *v, struct arena *arena)
 {
     const struct kv_version *last = NULL, *was = NULL;
@@ -213,7 +215,11 @@ static bool is_undoable(const struct kv *kv, const struct kv_version *v, struct 
         last != v)
         return false;
     (void)kv_versions(kv, kv_key(v), v->mod_revision - 1, &was, 1);
-    return !flag_is_only_switched_off(was && !was->tombstone ? was : NULL, v, arena);
+    was = was && !was->tombstone ? was : NULL;
+    struct span environments = keys_prefix(KEYS_ENV);
+    if (!was && span_starts(kv_key(v), environments))
+        return !project_lists_environment(kv, span_from(kv_key(v), environments.len), arena);
+    return !flag_is_only_switched_off(was, v, arena);
 }
 
 static bool is_by(const struct look *x, const struct index_entry *entry, const struct kv_version *v,
@@ -230,10 +236,11 @@ static bool may_be_shown(const struct look *x, const struct index_entry *entry,
                          const struct kv_version *v)
 {
     struct event e;
-    return !event_subject_of_key(kv_key(v), &e) ||
-           (is_by(x, entry, v, kv_author(x->kv, v)) && matches_single(x->t->query, &e) &&
-            (e.kind == EVENT_TARGET_CREATED ||
-             x->reader->may_read(x->reader->context, e.key, SPAN_NONE)));
+    if (!event_subject_of_key(kv_key(v), &e))
+        return true;
+    e.keys = (struct event_keys){ &e.key, 1 };
+    return is_by(x, entry, v, kv_author(x->kv, v)) && matches_single(x->t->query, &e) &&
+           (e.kind == EVENT_TARGET_CREATED || event_show(&e, x->reader, x->arena));
 }
 
 static struct timeline_item *add_written_event(const struct look *x, struct timeline_position place,
@@ -249,17 +256,18 @@ static struct timeline_item *add_written_event(const struct look *x, struct time
     return item;
 }
 
-static void add_write(const struct look *x, const struct index_entry *entry)
+/* Returns true if it has parsed a large draft. */
+static bool add_write(const struct look *x, const struct index_entry *entry)
 {
     const struct timeline_query *q = x->t->query;
     struct timeline_position place = { entry->at_ms, entry->revision, 0 };
     const struct kv_version *v = is_wanted(x->t, place) ? timeline_index_write(x->kv, entry) : NULL;
     if (!v || (q->late && kv_updated_ms(v) >= place.at_ms) || !may_be_shown(x, entry, v))
-        return;
+        return false;
     /* An item that lists a draft's changes names the draft as their origin. */
     struct timeline_item *item = find_item(x->t, place);
     if (item && item->draft && item->draft == event_draft_of_state_key(kv_key(v)))
-        return;
+        return false;
     struct events all = events_of_past_write(x->kv, v, x->arena);
     for (size_t i = 0; i < all.n; i++) {
         struct event *e = &all.items[i];
@@ -272,8 +280,9 @@ static void add_write(const struct look *x, const struct index_entry *entry)
             continue;
         if (item->written_ms == e->at_ms && find_origin(x, entry, v))
             item->draft = x->t->origin.draft;
-        return; /* Another event would be the same one for another project. */
+        break; /* Another event would be the same one for another project. */
     }
+    return all.n && event_is_costly(x->kv, v, x->arena);
 }
 
 static void add_log_entries(const struct look *x, const struct index_entry *entry)
@@ -308,16 +317,26 @@ bool timeline_step(struct timeline *t, const struct timeline_index *index, const
                                             entries[i].revision ? 0 : INT64_MAX };
         if (is_full(t) && compare_places(newest, t->items[t->n - 1]->place) <= 0)
             return false;
-        (entries[i].revision ? add_write : add_log_entries)(&x, &entries[i]);
+        if (!entries[i].revision) {
+            add_log_entries(&x, &entries[i]);
+        } else if (add_write(&x, &entries[i])) {
+            t->from = entries[i];
+            return true;
+        }
     }
     return more && !(is_full(t) && t->from.at_ms < t->items[t->n - 1]->place.at_ms);
 }
 
 /* An entry is identified by its revision, and its rank among the entries with that revision. Its
  * index would change when old entries are dropped. */
-void timeline_add_journal_entries(struct timeline *t, const struct journal *j, struct arena *arena)
+void timeline_add_journal_entries(struct timeline *t, const struct journal *j,
+                                  const struct event_reader *reader, struct arena *arena)
 {
-    const struct timeline_query *q = t->query;
+    struct timeline_query query = *t->query, *q = &query;
+    bool sees_all = reader->may_read(reader->context, keys_prefix(KEYS_AUDIT), SPAN_NONE);
+    /* Where the cluster's members are not shown, the kind "member" means those of projects. */
+    if ((q->project.len || !sees_all) && event_list_has(q->kinds, EVENT_MEMBER_ADD))
+        q->kinds = ARENA_JOIN(arena, SPAN("user,"), q->kinds);
     size_t n = q->prefix.len || q->has_scope || q->late ? 0 : journal_count(j);
     struct timeline_position *places = ARENA_ARRAY(arena, struct timeline_position, n + 1);
     for (size_t i = 0; i < n; i++) {
@@ -331,7 +350,8 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j, s
             continue;
         struct journal_entry l = journal_get_entry(j, n);
         struct event e = event_of_journal_entry(&l);
-        if (matches_single(q, &e) && (!q->has_by || span_equal(e.actor, q->by)))
+        if (matches_single(q, &e) && (!q->has_by || span_equal(e.actor, q->by)) &&
+            (sees_all || (e.project.len && reader->is_member(reader->context, e.project))))
             add_event(t, places[n], &e);
     }
 }

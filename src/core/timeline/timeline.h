@@ -36,7 +36,7 @@ struct timeline_query {
     /* Only changes older than this position are returned. It is where the previous page ended. */
     struct timeline_position before;
     struct span prefix; /* name prefix; setting a prefix or scope excludes journal entries */
-    /* If set, only the changes of this project's names and secrets; excludes journal entries. */
+    /* If set, only the changes of this project's names, secrets and members. */
     struct span project;
     struct span name; /* if set, only the object with this name, or the rollout with this ID */
     bool has_scope, has_by;
@@ -62,8 +62,9 @@ void timeline_close(struct timeline *t);
 /* Looks at the next entries of the index. Returns false once it has seen enough. */
 bool timeline_step(struct timeline *t, const struct timeline_index *index, const struct kv *kv,
                    const struct event_reader *reader, struct arena *arena);
-/* Call after the last step, if the caller may see the entries that match the query. */
-void timeline_add_journal_entries(struct timeline *t, const struct journal *j, struct arena *arena);
+/* Call after the last step. */
+void timeline_add_journal_entries(struct timeline *t, const struct journal *j,
+                                  const struct event_reader *reader, struct arena *arena);
 /* Returns the page, newest first, valid until the timeline is closed. */
 struct timeline_item *const *timeline_page(const struct timeline *t, size_t *n, bool *has_more);
 

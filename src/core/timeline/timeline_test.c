@@ -67,12 +67,18 @@ static bool may(const void *context, struct span key, struct span end)
     return !hidden || !span_starts(key, span_text(hidden));
 }
 
+static bool is_no_member(const void *context, struct span project)
+{
+    (void)context, (void)project;
+    return false;
+}
+
 /* Runs the query and formats the result as "config changed prod/a v2; ...". */
 static struct span run_query(struct line_bench *b, struct timeline_query *ask, const char *hidden)
 {
     ask->limit = ask->limit ? ask->limit : 50;
     struct timeline *t = timeline_open(&b->heap, ask, kv_revision(b->kv));
-    const struct event_reader reader = { .may_read = may, .context = hidden };
+    const struct event_reader reader = { may, is_no_member, hidden };
     struct buf out;
     size_t n;
     bool more;
@@ -80,7 +86,7 @@ static struct span run_query(struct line_bench *b, struct timeline_query *ask, c
     settle(b);
     for (b->steps = 1; timeline_step(t, b->index, b->kv, &reader, &b->arena);)
         b->steps++;
-    timeline_add_journal_entries(t, b->journal, &b->arena);
+    timeline_add_journal_entries(t, b->journal, &reader, &b->arena);
     struct timeline_item *const *items = timeline_page(t, &n, &more);
     for (size_t i = 0; i < n; i++) {
         const struct event *e = items[i]->events[0];

@@ -99,7 +99,7 @@ static bool note_expiry(struct node *n, struct event e, int64_t end_ms, int64_t 
         return false;
     struct span key =
         arena_format_span(&n->turn, EXPIRING "%016llx/%d/%016llx", (unsigned long long)end_ms,
-                          (int)days, (unsigned long long)hash_parts(e.object, SPAN_NONE, 0));
+                          (int)days, (unsigned long long)hash_parts(e.object, e.project, 0));
     if (kv_get(n->machine.kv, key, 0))
         return false;
     char end[RFC3339_BYTES];
@@ -115,14 +115,31 @@ static bool note_expiry(struct node *n, struct event e, int64_t end_ms, int64_t 
     return true;
 }
 
-static bool is_key_of_preview(struct node *n, struct span name, const struct account *a)
+/* Names the key as its commands do. */
+static struct event describe_key(struct node *n, struct span name, const struct account *a)
 {
+    struct event e = { .kind = EVENT_KEY_EXPIRES, .object = name };
     struct project_role role = { .environment = a->public_environment };
+    struct span command = SPAN("service-account key rotate ");
+    if (project_exists(n->machine.kv, project_of_key_account(name)))
+        e.project = project_of_key_account(name);
+    if (account_is_public(a) ||
+        project_key_of(n->machine.auth, account_user(name, &n->turn), &role)) {
+        e.environment = role.environment;
+        if (e.project.len) {
+            e.object = span_from(name, e.project.len + strlen(PROJECT_KEY_SEPARATOR));
+            command = ARENA_JOIN(&n->turn, SPAN("project key rotate "), e.project, SPAN(" "));
+        }
+    }
+    e.details = ARENA_JOIN(&n->turn, SPAN("To replace it, run: confman "), command, e.object,
+                           SPAN(" --grace 1d"));
+    return e;
+}
+
+static bool is_preview(struct node *n, struct span environment)
+{
     struct own_environment own;
-    return (account_is_public(a) ||
-            project_key_of(n->machine.auth, account_user(name, &n->turn), &role)) &&
-           role.environment.len &&
-           own_environment_load(n->machine.kv, role.environment, &n->turn, &own) &&
+    return environment.len && own_environment_load(n->machine.kv, environment, &n->turn, &own) &&
            own_environment_is_preview(&own);
 }
 
@@ -139,10 +156,8 @@ static bool note_account(struct node *n, const struct kv_version *v)
             return false;
         last = k->expires_ms > last->expires_ms ? k : last;
     }
-    struct event e = { .kind = EVENT_KEY_EXPIRES, .object = name };
-    if (project_exists(n->machine.kv, project_of_key_account(name)))
-        e.project = project_of_key_account(name);
-    return !is_key_of_preview(n, name, &a) &&
+    struct event e = describe_key(n, name, &a);
+    return !is_preview(n, e.environment) &&
            note_expiry(n, e, last->expires_ms, last->expires_ms - last->created_ms);
 }
 

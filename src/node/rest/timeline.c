@@ -16,8 +16,6 @@ enum {
 struct timeline_scan {
     struct call_request request;
     struct timeline *timeline; /* NULL until the scan begins */
-    /* What the caller sees of the query's project without a permission on the keys. */
-    bool is_member, audits;
 };
 
 struct looks {
@@ -26,24 +24,25 @@ struct looks {
     struct timeline_index *index;
 };
 
-static bool may_read_key(const struct timeline_scan *x, struct span key)
+/* A project's auditors see its secrets' names in the audit log, so they may see their history. */
+static bool audits_secret(const struct timeline_scan *x, struct span key)
 {
-    /* The scan asks only about the keys of the query's project. */
-    if ((x->is_member && (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
-                          span_starts(key, keys_prefix(KEYS_ENV_OWN)) ||
-                          span_starts(key, keys_prefix(KEYS_SHARE)))) ||
-        (x->audits && span_starts(key, keys_prefix(KEYS_SECRET)) &&
-         !call_policy_hides(x->request.call->node, x->request.user, key)))
-        return true;
-    return call_may_access_list_item(&x->request, call_acl_resource_for_key(CALL_READ, key));
+    struct node *n = x->request.call->node;
+    struct event e;
+    return span_starts(key, keys_prefix(KEYS_SECRET)) && event_subject_of_key(key, &e) &&
+           project_may_audit(n->machine.kv, n->machine.auth, x->request.user, e.name_space,
+                             &n->apply) &&
+           !call_policy_hides(n, x->request.user, key);
 }
 
 static bool may_read(const void *context, struct span key, struct span end)
 {
     const struct timeline_scan *x = context;
-    if (!end.len)
-        return may_read_key(x, key);
-    return call_may_access_list_item(&x->request, (struct call_resource){ CALL_READ, key, end });
+    if (end.len)
+        return call_may_access_list_item(&x->request,
+                                         (struct call_resource){ CALL_READ, key, end });
+    return call_may_access_list_item(&x->request, call_acl_resource_for_key(CALL_READ, key)) ||
+           audits_secret(x, key);
 }
 
 static bool is_member(const void *context, struct span project)
@@ -67,14 +66,12 @@ static void on_call_ended(struct call_request *request)
         timeline_close(x->timeline);
 }
 
-/* Sends the timeline. It includes changes to users, roles and the like only if the caller may read
- * the audit log, or asks for the members of the caller's own project. */
 static void respond(struct timeline_scan *x)
 {
     struct call *call = x->request.call;
     struct http_answer a;
-    if (x->is_member || may_read_key(x, keys_prefix(KEYS_AUDIT)))
-        timeline_add_journal_entries(x->timeline, call->node->machine.journal, &call->arena);
+    timeline_add_journal_entries(x->timeline, call->node->machine.journal,
+                                 &(struct event_reader){ may_read, is_member, x }, &call->arena);
     const struct regions *regions = call->node->machine.regions;
     call->rest->timeline->undoes_by_time =
         regions &&
@@ -87,23 +84,11 @@ static void respond(struct timeline_scan *x)
     call_answer_http(call, &a);
 }
 
-/* Members can list the project's members, keys and environments, and its auditors see its secrets'
- * names in the audit log. So they may see the history of these too. */
-static void find_membership(struct timeline_scan *x)
-{
-    struct call *call = x->request.call;
-    const struct machine *m = &call->node->machine;
-    struct span project = call->rest->timeline->project;
-    x->is_member = is_member(x, project);
-    x->audits = project_may_audit(m->kv, m->auth, x->request.user, project, &call->arena);
-}
-
 /* Called twice: to begin the scan, and to respond when the scan is complete. */
 static void run(struct call_request *request)
 {
     struct timeline_scan *x = request->context;
     struct node *n = request->call->node;
-    find_membership(x);
     if (x->timeline) {
         respond(x);
     } else if (replica_is_stalled(n)) {

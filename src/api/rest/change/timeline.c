@@ -4,6 +4,7 @@
 #include "api/rest/change/timeline.h"
 #include "base/format.h"
 #include "core/config/change/origin.h"
+#include "core/project/project.h"
 
 enum {
     EVENTS_DEFAULT = 50,
@@ -188,8 +189,11 @@ enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_cal
 
 /* ---- responses ---- */
 
-static void write_change(struct jsonw *w, const struct event *e, struct arena *arena)
+static void write_change(struct jsonw *w, const struct event *e, const struct kv *kv,
+                         struct arena *arena)
 {
+    struct event linked = *e; /* A name can look like that of a project which does not exist. */
+    linked.project = e->project.len && project_exists(kv, e->project) ? e->project : SPAN_NONE;
     bool off = e->kind == EVENT_FLAG_SWITCHED_OFF, on = e->kind == EVENT_FLAG_SWITCHED_ON;
     jsonw_object(w);
     jsonw_put_string(w, "kind", event_rows[e->kind].kind);
@@ -201,7 +205,7 @@ static void write_change(struct jsonw *w, const struct event *e, struct arena *a
     jsonw_put_string_if_set(w, "switched", off ? "off" : on ? "on" : NULL);
     jsonw_put_number_if_set(w, "version", e->is_of_set ? 0 : e->number);
     jsonw_put_text(w, "sentence", event_sentence(e, arena));
-    jsonw_put_text(w, "page", event_page(e, arena));
+    jsonw_put_text(w, "page", event_page(&linked, arena));
     jsonw_object_end(w);
 }
 
@@ -237,7 +241,7 @@ static void write_item(struct jsonw *w, const struct timeline_query *query,
                       arena);
     jsonw_put_array(w, "changes");
     for (size_t i = 0; i < item->n; i++)
-        write_change(w, item->events[i], arena);
+        write_change(w, item->events[i], kv, arena);
     jsonw_array_end(w);
     jsonw_put_number_if_set(w, "more", (int64_t)(item->total - item->n));
     if (item->has_undoable && !item->excludes_undo)
