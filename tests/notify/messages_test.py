@@ -62,12 +62,13 @@ class Targets(ProjectTest):
 
     @classmethod
     def setUpClass(cls) -> None:
-        certificate = make_certificate(cls.enterClassContext(tempfile.TemporaryDirectory()),
-                                       MAIL_HOST)
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        certificate = make_certificate(folder, MAIL_HOST)
         cls.http = cls.enterClassContext(HttpReceiver())
         cls.mail = cls.enterClassContext(MailReceiver(certificate))
         cls.args = ("--ui-url", UI_URL, "--notify-ca-file", certificate[0], "--notify-allow",
-                    "%s,%s:%d" % (cls.http.endpoint, MAIL_HOST, cls.mail.port))
+                    "%s,%s:%d" % (cls.http.endpoint, MAIL_HOST, cls.mail.port),
+                    "--audit-log", folder + "/audit.log")
         super().setUpClass()
 
     def cli(self, role: str) -> Any:

@@ -56,32 +56,29 @@ struct rest_call {
     struct secret_ask *secret;
     struct service_request *service;
     struct trial *trial; /* a schema and a value to test against it */
-    /* These are read only by their own routes' functions, and must not be tested for NULL. */
-    union {
-        struct directory_options *apply;
-        struct audit_query *audit;
-        struct batch_request *batch;
-        struct can_i_query *can_i;
-        struct database_request *database;
-        struct delivery_query *deliveries;
-        struct diff_call *diff;
-        struct directory_request *directory;
-        struct document_request *document;
-        struct enroll_request *enroll;
-        struct flag_report *flag_report;
-        struct own_environment_request *own_environment;
-        struct issuer *issuer;
-        struct target_request *target;
-        struct lock_request *lock;
-        struct project_request *project;
-        struct region_rest_request *regions;
-        struct search_query *search;
-        struct settings_request *settings;
-        struct share_request *share;
-        struct sink_query *changes;
-        struct spring_ask *spring;
-        struct timeline_query *timeline;
-    };
+    struct directory_options *apply;
+    struct audit_query *audit;
+    struct batch_request *batch;
+    struct can_i_query *can_i;
+    struct database_request *database;
+    struct delivery_query *deliveries;
+    struct diff_call *diff;
+    struct directory_request *directory;
+    struct document_request *document;
+    struct enroll_request *enroll;
+    struct flag_report *flag_report;
+    struct own_environment_request *own_environment;
+    struct issuer *issuer;
+    struct target_request *target;
+    struct lock_request *lock;
+    struct project_request *project;
+    struct region_rest_request *regions;
+    struct search_query *search;
+    struct settings_request *settings;
+    struct share_request *share;
+    struct sink_query *changes;
+    struct spring_ask *spring;
+    struct timeline_query *timeline;
 
     struct lock_fence *fence; /* The write needs this holder of a lock; usually NULL. */
     /* NULL unless rest_convert_to_paged_response has to change the response */

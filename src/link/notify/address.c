@@ -88,8 +88,10 @@ static const char *parse_mail(const struct url *u, struct arena *arena, struct n
             return "an e-mail URL takes `from` and `to`, once each: " MAIL_FORM;
         *field = decode(value, arena);
     }
-    if (u->path.len || !is_mailbox(from))
-        return "an e-mail URL needs one plain address as `from`, and no path: " MAIL_FORM;
+    if (u->path.len)
+        return "an e-mail URL has no path; in a password, write a slash as %2F";
+    if (!is_mailbox(from))
+        return "an e-mail URL needs one plain address as `from`: " MAIL_FORM;
     if (!are_mailboxes(to))
         return arena_format(arena,
                             "an e-mail URL needs 1 to %d plain addresses as `to`: " MAIL_FORM,
