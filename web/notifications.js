@@ -110,8 +110,9 @@ const removeTarget = (project, name) =>
     danger: true,
     body: h("p", {}, "It gets no more messages, and the server forgets its URL."),
     async submit() {
-      await call("DELETE", pathOf(project, name));
-      note(`The target ${name} is removed.`);
+      const { dropped } = await call("DELETE", pathOf(project, name));
+      const rest = dropped ? `, with ${plural(dropped, "waiting event")}` : "";
+      note(`The target ${name} is removed${rest}.`);
     },
   });
 

@@ -119,9 +119,20 @@ class ManagingTest(Case):
             reason = self.refused(502, "target_failed", self.owner, "POST", path)
             self.assertIn(status, reason)
             self.assertNotIn("private", reason)
+            self.await_status(state="failing", error=reason.split("failed: ")[1])
         event, = self.hook.events()
         self.assertEqual((event["type"], event["by"]), ("notification.test", "shop-owner"))
         self.assertEqual(elsewhere.posts, [])
+
+    def test_a_removal_says_what_it_drops(self) -> None:
+        self.add(events=["config"])
+        self.hook.status = 503
+        self.write("dropped")
+        self.await_status(waiting=1)
+        self.assertIn("dropped: 1", self.node.cli.using(self.shop.tokens["owner"]).must(
+            "project", "notify", "remove", "shop", "webhook"))
+        wait_until(lambda: "shop-owner deleted notification webhook" in json.dumps(
+            self.owner.get("audit?project=shop&limit=1")), SECONDS, "the removal is audited")
 
     def test_the_url_and_the_key_appear_nowhere(self) -> None:
         watcher = self.permitted_hook()

@@ -164,29 +164,53 @@ static enum err start_test(struct target_call *c, const struct kv_version *recor
     return ERR_OK;
 }
 
-/* A target whose events were given up would otherwise count as failing until its next event. While
- * events wait, their next attempt decides. */
-static void finish_test(struct target_call *c, const struct kv_version *record)
+/* Makes the write that stores the test's outcome as the target's state. Returns false if none is
+ * needed. While events wait, their next attempt decides. */
+static bool plan_new_state(struct target_call *c, const struct kv_version *record, struct txn *t,
+                           struct request *out)
 {
     const struct kv *kv = c->node->machine.kv;
-    struct txn t = { .arena = c->arena };
     struct notify_status s;
+    struct notify_progress *p = &s.progress;
     struct buf value;
-    if (!notify_status_read(kv, record, c->arena, &s) || !s.progress.failing ||
-        s.progress.waiting || s.target.created_ms != c->tested_created_ms) {
+    bool fails = !c->tested->accepted;
+    if (!notify_status_read(kv, record, c->arena, &s) || p->waiting ||
+        s.target.created_ms != c->tested_created_ms ||
+        (p->failing == fails && (!fails || strcmp(p->error, c->tested->error) == 0)))
+        return false;
+    struct span key = notify_progress_key(&s.target, c->arena);
+    p->failing = fails;
+    if (fails) {
+        p->failure_ms = loop_wall_ms(c->node->loop);
+        memcpy(p->error, c->tested->error, sizeof(p->error));
+    }
+    buf_open(&value, &c->node->alloc);
+    notify_progress_write(&s.target, p, &value);
+    txn_require_unchanged(t, kv, key);
+    txn_put(t, key, &value);
+    *out = txn_to_request(t, true);
+    out->reserve = (struct request_reserve){ RESERVE_LOGIN, true };
+    return true;
+}
+
+static enum err finish_test(struct target_call *c, const struct kv_version *record)
+{
+    struct txn t = { .arena = c->arena };
+    struct request r;
+    bool changes = plan_new_state(c, record, &t, &r);
+    if (!c->tested->accepted) {
+        /* This write is not the call's, which the audit log must show as failed. */
+        bool is_lost = changes && replica_propose(c->node, &r, NULL, 0) != ERR_OK;
+        return FAIL(c, ERR_TARGET_FAILED, "the test has failed: %s%s", c->tested->error,
+                    is_lost ? "; the target's state could not be stored" : "");
+    }
+    if (changes) {
+        call_commit(&c->request, &r);
+    } else {
         call_audit_no_op_write(&c->request);
         answer(c);
-        return;
     }
-    struct span key = notify_progress_key(&s.target, c->arena);
-    s.progress.failing = false;
-    buf_open(&value, &c->node->alloc);
-    notify_progress_write(&s.target, &s.progress, &value);
-    txn_require_unchanged(&t, kv, key);
-    txn_put(&t, key, &value);
-    struct request r = txn_to_request(&t, true);
-    r.reserve = (struct request_reserve){ RESERVE_LOGIN, true };
-    call_commit(&c->request, &r);
+    return ERR_OK;
 }
 
 static enum err test(struct target_call *c, const struct kv_version *record)
@@ -194,10 +218,8 @@ static enum err test(struct target_call *c, const struct kv_version *record)
     enum err e = c->test || c->tested ? ERR_OK : start_test(c, record);
     if (c->test)
         call_suspend(&c->request, 0);
-    else if (c->tested && !c->tested->accepted)
-        e = FAIL(c, ERR_TARGET_FAILED, "the test has failed: %s", c->tested->error);
     else if (c->tested)
-        finish_test(c, record);
+        e = finish_test(c, record);
     return e;
 }
 
@@ -220,6 +242,9 @@ static enum err execute(struct target_call *c)
                     t->project.len ? "project" : "cluster", SPAN_ARG(t->name));
     if (c->asked->verb == TARGET_TEST)
         return test(c, kv_get(kv, key, 0));
+    struct notify_status s;
+    bool is_valid = notify_status_read(kv, kv_get(kv, key, 0), c->arena, &s);
+    c->asked->dropped = is_valid ? s.progress.waiting : 0;
     txn_require_unchanged(&txn, kv, key);
     txn_delete(&txn, key, SPAN_NONE);
     return commit(c, &txn);

@@ -128,6 +128,7 @@ void target_answer_done(const struct target_request *r, const char *secret, stru
         write_status(w, &(struct notify_status){ .target = r->target });
     else
         jsonw_put_bool(w, r->verb == TARGET_TEST ? "sent" : "deleted", true);
+    jsonw_put_number_if_set(w, "dropped", r->dropped);
     jsonw_put_string_if_set(w, "secret", secret);
     http_finish_json_response(w, r->verb == TARGET_ADD ? 201 : 200, arena, out);
 }

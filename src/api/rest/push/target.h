@@ -9,6 +9,7 @@ struct target_request {
     enum target_verb verb;
     struct notify_target target; /* A new one may lack its name and kind. */
     struct span url;
+    int64_t dropped; /* the events that waited for a removed target */
 };
 
 void target_answer_list(struct notify_statuses all, struct arena *arena, struct http_answer *out);

@@ -76,6 +76,12 @@ void cli_print_new_target(const json_t *target)
                    target);
 }
 
+void cli_print_removed_target(const json_t *answer)
+{
+    if (json_object_get(answer, "dropped"))
+        print_template("waiting events that were dropped: {dropped}\n", answer);
+}
+
 static void add_list(struct table *t, const json_t *list, const char *if_empty)
 {
     if (json_array_size(list))

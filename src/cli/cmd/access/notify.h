@@ -7,6 +7,7 @@ extern const struct cli_option opt_notify_environment, opt_notify_events, opt_no
 
 int cli_write_new_target(const struct options *o, struct cli_request *r);
 void cli_print_new_target(const json_t *target);
+void cli_print_removed_target(const json_t *answer);
 void cli_print_targets(const json_t *answer);
 
 /* clang-format off */
@@ -30,6 +31,7 @@ void cli_print_targets(const json_t *answer);
       .patient = true, .would = "send a test message to the target " NAME " of " OWNER },          \
     { "notify remove" WHOSE " NAME", VERB_DESTROYS, .method = "DELETE",                            \
       .path = "/v1/notifications/" NAME QUERY, .names = { KIND, .arg = 2 }, .says = "OK",          \
+      .print = cli_print_removed_target,                                                           \
       .text = "remove a notification target, and forget its URL",                                  \
       .would = "remove the notification target " NAME " of " OWNER }
 /* clang-format on */
