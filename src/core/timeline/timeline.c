@@ -6,6 +6,7 @@
 #include "core/config/change/origin.h"
 #include "core/keys/keys.h"
 #include "core/project/plan.h"
+#include "core/project/share.h"
 
 enum { STEP_ENTRIES = 16 };
 
@@ -15,6 +16,7 @@ struct timeline {
     int64_t revision;
     struct index_filter filter;
     struct index_entry from;
+    bool has_begun, gets_shares; /* The latter is true if others share with the query's project. */
     /* Newest first. One more than the page is kept, to know that there are more. */
     struct timeline_item **items;
     size_t n;
@@ -99,6 +101,28 @@ static bool matches(const struct timeline_query *q, struct event *e, struct aren
             e->object = e->entry ? object.object : e->object;
             return true;
         }
+    return false;
+}
+
+/* If the event changes something that is shared with the query's project, gives it to that project
+ * and returns true. Its keys still decide who may see it. */
+static bool adopt_if_shared(const struct look *x, struct event *e)
+{
+    struct span project = x->t->query->project;
+    struct event object;
+    for (size_t i = 0; x->t->gets_shares && i < e->keys.n; i++) {
+        if (!event_subject_of_key(e->keys.items[i], &object) || span_equal(object.project, project))
+            continue;
+        struct share s = { object.project, project,
+                           share_kind_parse(span_text(event_rows[object.kind].kind)), object.object,
+                           false };
+        if (s.kind == SHARE_SECRET)
+            span_cut(&s.name, '/');
+        if (s.kind != SHARE_KINDS && share_is_live(x->kv, s, x->arena)) {
+            e->project = project;
+            return true;
+        }
+    }
     return false;
 }
 
@@ -239,6 +263,7 @@ static bool may_be_shown(const struct look *x, const struct index_entry *entry,
     if (!event_subject_of_key(kv_key(v), &e))
         return true;
     e.keys = (struct event_keys){ &e.key, 1 };
+    (void)adopt_if_shared(x, &e);
     return is_by(x, entry, v, kv_author(x->kv, v)) && matches_single(x->t->query, &e) &&
            (e.kind == EVENT_TARGET_CREATED || event_show(&e, x->reader, x->arena));
 }
@@ -272,10 +297,12 @@ static bool add_write(const struct look *x, const struct index_entry *entry)
     for (size_t i = 0; i < all.n; i++) {
         struct event *e = &all.items[i];
         e->reason = item && e->reason_keys.n ? SPAN_NONE : e->reason; /* It is checked only once. */
+        bool is_shared = adopt_if_shared(x, e);
         if (!matches(q, e, x->arena) || !is_by(x, entry, v, e->actor) ||
             !event_show(e, x->reader, x->arena))
             continue;
         item = add_written_event(x, place, e, v);
+        item->excludes_undo |= is_shared; /* An undo restores only the project's own keys. */
         if (e->is_of_set)
             continue;
         if (item->written_ms == e->at_ms && find_origin(x, entry, v))
@@ -295,6 +322,7 @@ static void add_log_entries(const struct look *x, const struct index_entry *entr
         struct timeline_position place = { e->at_ms, 0, e->entry };
         if (e->is_of_set && !e->actor.len)
             e->actor = SPAN("rollout");
+        (void)adopt_if_shared(x, e);
         if (e->at_ms == entry->at_ms && is_wanted(x->t, place) && matches(q, e, x->arena) &&
             (!q->has_by || (e->actor.len && span_equal(e->actor, q->by))) &&
             event_show(e, x->reader, x->arena))
@@ -310,6 +338,11 @@ bool timeline_step(struct timeline *t, const struct timeline_index *index, const
     size_t n = STEP_ENTRIES;
     if (!timeline_index_has(index, t->revision))
         return true;
+    if (!t->has_begun && t->query->project.len && shares_received(kv, t->query->project, arena).n) {
+        t->gets_shares = true;
+        t->filter.tags.project = 0;
+    }
+    t->has_begun = true;
     bool more = timeline_index_list(index, &t->filter, &t->from, entries, &n);
     for (size_t i = 0; i < n; i++) {
         /* The index has the entries of logs within one millisecond in no useful order. */
