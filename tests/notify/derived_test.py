@@ -33,9 +33,38 @@ class DerivedTest(Case):
         self.add()
         write("s3cond")
         self.assertEqual(self.sentences("bank/url"), [
-            name + ", which is shared with shop, was changed in dev by bank-owner"
-            for name in ("dev/hmac", "bank/url")])
+            f"The {name} of project bank, which is shared with shop, was changed in dev by "
+            "bank-owner" for name in ("secret dev/hmac", "config bank/url")])
         self.assertNotIn("s3cond", json.dumps(self.hook.events()))
+        for client in self.root, self.owner:
+            items = client.get("timeline?project=shop&kind=config,secret&by=bank-owner")["items"]
+            self.assertEqual({c["name"] for item in items for c in item["changes"]},
+                             {"dev/hmac", "bank/url"})
+            self.assertFalse(any("undo" in item for item in items))
+        self.assertEqual(self.shop.rest["viewer"].get("timeline?project=shop&kind=secret")["items"],
+                         [])
+        self.node.cli.using(self.bank.tokens["owner"]).must(
+            "project", "unshare", "bank", "secret", "hmac", "--with", "shop", "--force")
+        self.assertEqual(self.sentences("ended")[2:], [
+            "The sharing of hmac was ended by bank-owner: a secret of project bank, with project "
+            "shop"])
+
+    def test_a_project_is_told_of_another_projects_draft_that_it_must_review(self) -> None:
+        mint = Team(self.root, "mint", review=[])
+        for name in "mint/rate", "mint/unused":
+            mint.rest["owner"].set_config(name, "a", "prod")
+            mint.rest["owner"].post("projects/mint/shares",
+                                    {"kind": "config", "name": name, "with": "shop"})
+        self.shop.publish(dict(key="shop/rate", environment="prod", value="${mint/rate}"))
+        self.add()
+        for names in ["unused"], ["own"], ["rate", "own"], ["rate"]:
+            number = mint.rest["developer"].post("drafts", dict(changes=[
+                dict(key="mint/" + name, environment="prod", value="b") for name in names]))["id"]
+        self.shop.rest["approver"].post(f"drafts/{number}:approve", {})
+        self.assertEqual(self.sentences("approved"), [
+            f"Draft {number} by mint-developer waits for review in prod: mint/rate",
+            f"Draft {number} was approved in prod by shop-approver: mint/rate"])
+        self.assertEqual(self.hook.events()[0]["page"], f"#/drafts?id={number}&project=shop")
 
     def test_a_draft_of_two_projects_names_only_the_own_objects(self) -> None:
         self.add()

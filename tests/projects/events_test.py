@@ -63,7 +63,13 @@ class EventsTest(ProjectTest):
         for verb in "approve", "publish":
             self.shop.rest["approver"].post(f"drafts/{number}:{verb}", {})
         events = told(self.shop.rest["viewer"], f"kind=draft&name={number}")
-        self.assertEqual([reason for _, _, reason in events], ["Traffic"] * 3)
+        self.assertEqual([reason for _, _, reason in events], ["Traffic", "", "Traffic"])
+
+    def test_a_title_that_the_server_made_up_is_no_reason(self) -> None:
+        for count in 1, 2:
+            number = self.shop.rest["developer"].post("txn?as=draft", dict(
+                changes=[config(f"shop/plain/{i}") for i in range(count)]))["id"]
+            self.assertEqual(told(self.root, f"kind=draft&name={number}")[0][2], "")
 
     def test_a_draft_is_rejected_or_withdrawn(self) -> None:
         for who, method, verb, action in (("approver", "POST", ":reject", "rejected"),
@@ -159,6 +165,10 @@ class EventsTest(ProjectTest):
         self.assert_told(f"kind=draft&name={number}", (
             f"An emergency change was made in prod, and waits for review as draft {number}: "
             "shop/workers", "shop-approver", "down"))
+        self.shop.rest["owner"].post(f"drafts/{number}:approve", {})
+        self.assertEqual(told(self.root, f"kind=draft&name={number}")[1:], [(
+            f"The emergency change of draft {number} was reviewed in prod: shop/workers",
+            "shop-owner", "")])
 
     def test_settings_are_not_for_members(self) -> None:
         self.node.cli.must("settings", "set", "drafts-keep=77", "--reason", "Room",

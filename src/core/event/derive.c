@@ -115,7 +115,8 @@ static struct events derive_target(const struct event_write *w)
     return event_list_of_one(e, w->arena);
 }
 
-/* An ended share may keep its record. A share belongs to both projects. */
+/* An ended share may keep its record. A share has an event for its owner, and then one for its
+ * reader. */
 static struct events derive_share(const struct event_write *w)
 {
     struct events out = { ARENA_ARRAY(w->arena, struct event, 2), 0 };
@@ -364,7 +365,8 @@ struct events events_of_write(const struct kv *kv, const struct kv_version *writ
         if (e->name_space.len)
             e->environment = event_environment_of_secret(kv, e, arena);
         e->is_default = event_rows[e->kind].told <= EVENT_TOLD_DEFAULT &&
-                        (e->kind != EVENT_FLAG_SWITCHED_OFF || is_reviewed(kv, e, arena));
+                        (e->kind != EVENT_FLAG_SWITCHED_OFF || is_reviewed(kv, e, arena)) &&
+                        (e->kind != EVENT_SHARE_DELETED || (e != all.items && e->project.len));
     }
     return all.n == 1 ? add_readers(kv, all, arena) : all;
 }

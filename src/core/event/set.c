@@ -146,14 +146,18 @@ static enum event_kind kind_of_state(const struct event_write *w, struct span *r
                : EVENT_KINDS;
 }
 
-static enum event_kind kind_of_review(const struct event_write *w, const struct kv_version *record,
-                                      struct span *reason)
+static enum event_kind kind_of_review(const struct event_write *w, int64_t id,
+                                      const struct kv_version *record, struct span *reason)
 {
+    const struct kv_version *state = draft_part_at(w->kv, id, "/state", w->now, w->arena);
     const struct jdoc *doc = event_parse_object(w->now, w->arena);
     struct span type = jdoc_get_text(doc, "type"), actor = w->base.actor;
     *reason = jdoc_get_text(doc, "text");
+    if (span_is(type, "approve"))
+        return emergency_project_of(state, w->arena).len ? EVENT_EMERGENCY_REVIEWED
+                                                         : EVENT_DRAFT_APPROVED;
     if (!span_is(type, "reject"))
-        return span_is(type, "approve") ? EVENT_DRAFT_APPROVED : EVENT_KINDS;
+        return EVENT_KINDS;
     return actor.len && span_equal(actor, kv_author(w->kv, record)) ? EVENT_DRAFT_WITHDRAWN
                                                                     : EVENT_DRAFT_REJECTED;
 }
@@ -173,14 +177,40 @@ static struct event_keys keys_of_draft(const struct jdoc *record, struct arena *
     return (struct event_keys){ keys, n };
 }
 
-/* The title comes second, because the server makes one up if the author gives none. An emergency's
- * title is its reason. Why a draft was proposed does not say why it was dropped. */
+/* True for a title like those that the server makes up: a verb, the name of a change, and then at
+ * most "and N more" and "in ENVIRONMENT". */
+static bool only_names_changes(const struct jdoc *record, struct span title)
+{
+    const struct jdoc *changes = jdoc_get_typed(record, "changes", JDOC_ARRAY);
+    if (jdoc_get(record, "renames"))
+        return span_starts(title, SPAN("Rename "));
+    span_cut(&title, ' ');
+    struct span name = span_cut(&title, ' ');
+    while (span_is(name, "on") || span_is(name, "off") || span_is(name, "back") ||
+           span_is(name, "secret"))
+        name = span_cut(&title, ' ');
+    for (int i = span_starts(title, SPAN("and ")) ? 3 : 0; i > 0; i--)
+        span_cut(&title, ' ');
+    for (int i = span_starts(title, SPAN("in ")) ? 2 : 0; i > 0; i--)
+        span_cut(&title, ' ');
+    for (size_t i = 0; name.len && !title.len && changes && i < changes->n; i++)
+        if (span_equal(name, jdoc_get_text(&changes->items[i], "key")) ||
+            span_equal(name, jdoc_get_text(&changes->items[i], "path")))
+            return true;
+    return false;
+}
+
+/* An emergency's title is its reason. Why a draft was proposed does not say why a reviewer accepted
+ * it, or why it was dropped. */
 static struct span reason_of_author(const struct jdoc *record, enum event_kind kind)
 {
-    struct span log = jdoc_get_text(record, "change_log");
-    if (kind == EVENT_DRAFT_REJECTED || kind == EVENT_DRAFT_WITHDRAWN)
+    struct span log = jdoc_get_text(record, "change_log"), title = jdoc_get_text(record, "title");
+    if (kind == EVENT_EMERGENCY)
+        return title;
+    if (kind == EVENT_DRAFT_APPROVED || kind == EVENT_EMERGENCY_REVIEWED ||
+        kind == EVENT_DRAFT_REJECTED || kind == EVENT_DRAFT_WITHDRAWN)
         return SPAN_NONE;
-    return log.len && kind != EVENT_EMERGENCY ? log : jdoc_get_text(record, "title");
+    return log.len || only_names_changes(record, title) ? log : title;
 }
 
 struct events event_derive_draft(const struct event_write *w)
@@ -191,7 +221,7 @@ struct events event_derive_draft(const struct event_write *w)
     enum event_kind kind = !stored                     ? EVENT_KINDS
                            : !suffix.len               ? kind_of_record(w, id)
                            : span_is(suffix, "/state") ? kind_of_state(w, &reason)
-                                                       : kind_of_review(w, stored, &reason);
+                                                       : kind_of_review(w, id, stored, &reason);
     if (kind == EVENT_KINDS)
         return (struct events){ NULL, 0 };
     const struct jdoc *record = event_parse_object(stored, w->arena);

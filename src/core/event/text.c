@@ -91,8 +91,20 @@ static struct span describe_instance(struct span path, struct arena *arena)
                        : ARENA_JOIN(arena, SPAN("host "), host);
 }
 
+/* The event belongs to a reader, so only its key tells the object's kind and owner. */
+static struct span describe_shared(const struct event *e, struct arena *arena)
+{
+    struct event own;
+    if (!event_subject_of_key(e->key, &own))
+        return e->object;
+    return ARENA_JOIN(arena, span_text(event_rows[own.kind].kind), SPAN(" "), e->object,
+                      SPAN(" of project "), own.project);
+}
+
 static struct span field_of(const struct event *e, struct span name, struct arena *arena)
 {
+    if (span_is(name, "shared"))
+        return describe_shared(e, arena);
     if (span_is(name, "instance"))
         return describe_instance(e->object, arena);
     if (span_is(name, "number"))

@@ -2,8 +2,10 @@
  * pass for all targets. It goes back when one of them needs revisions that it has skipped. */
 #include "base/format.h"
 #include "base/hash.h"
+#include "core/config/change/draft_approvals.h"
 #include "core/region/region.h"
 #include "core/region/table/table.h"
+#include "node/config/config.h"
 #include "node/notify/notify_int.h"
 #include "node/params/slog.h"
 
@@ -142,6 +144,27 @@ static bool is_ours_to_tell(struct node *n, const struct kv_version *write)
            replica_is_in_config_home_region(n);
 }
 
+/* A project also reviews the drafts of others that change what its reviewed values refer to. Its
+ * targets get the parts that its viewers may read, with a link into its own list of drafts. */
+static void offer_to_reviewers(struct node *n, struct events parts, const struct kv_version *write)
+{
+    struct config_callbacks world = { .links = NULL };
+    struct draft d;
+    size_t count;
+    if (!draft_find(n->machine.kv, parts.items[0].number, &n->turn, &d) || d.emergency.len)
+        return;
+    config_fill_validation_context(n, &world);
+    const struct span *projects = draft_list_reviewing_projects(
+        &(struct change_set){ .world = &world }, n->machine.kv, &d, &n->turn, &count);
+    for (size_t k = 0; k < count; k++)
+        for (size_t i = 0; i < parts.n; i++) {
+            struct event e = parts.items[i];
+            e.project = projects[k];
+            if (!span_equal(e.project, parts.items[i].project))
+                offer(n, e.project, &e, write, i);
+        }
+}
+
 static void read_write(struct node *n, const struct kv_version *write)
 {
     if (!event_key_has_events(kv_key(write)) || !is_ours_to_tell(n, write))
@@ -153,6 +176,8 @@ static void read_write(struct node *n, const struct kv_version *write)
             offer(n, all.items[i].project, &all.items[i], write, i);
         offer(n, SPAN_NONE, &all.items[i], write, i);
     }
+    if (all.n && event_first_of_kind(all.items[0].kind) == EVENT_DRAFT_PROPOSED)
+        offer_to_reviewers(n, all, write);
 }
 
 /* A client may compact up to its own last write, which the pass has not yet read. That is a loss

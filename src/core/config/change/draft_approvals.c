@@ -298,6 +298,25 @@ static bool may_reach(const struct change_set *c, const struct kv *kv, struct sp
     return false;
 }
 
+struct span *draft_list_reviewing_projects(const struct change_set *set, const struct kv *kv,
+                                           const struct draft *d, struct arena *arena, size_t *n)
+{
+    *n = 0;
+    if (d->changes->n > TXN_CHANGES_MAX)
+        return NULL;
+    struct change_set c = draft_stored_changes(set, d, arena);
+    c.ignores_values |= d->state == DRAFT_PUBLISHED; /* Its values are the stored ones by now. */
+    const struct guard_review *all = guard_find_demands(&c, kv, GUARD_APPROVALS, arena).reviews;
+    size_t room = 1;
+    for (const struct guard_review *r = all; r; r = r->next)
+        room++;
+    struct span *projects = ARENA_ARRAY(arena, struct span, room);
+    for (const struct guard_review *r = all; r; r = r->next)
+        if (r->project.len)
+            projects[(*n)++] = r->project;
+    return projects;
+}
+
 bool draft_needs_review_of_project(const struct change_set *set, const struct kv *kv,
                                    const struct draft *d, struct span project, struct arena *arena)
 {
@@ -306,11 +325,9 @@ bool draft_needs_review_of_project(const struct change_set *set, const struct kv
     struct change_set c = draft_stored_changes(set, d, arena);
     if (!may_reach(&c, kv, project, arena))
         return false;
-    c.ignores_values |= d->state == DRAFT_PUBLISHED; /* Its values are the stored ones by now. */
-    const struct guard_review *r = guard_find_demands(&c, kv, GUARD_APPROVALS, arena).reviews;
-    while (r && !span_equal(r->project, project))
-        r = r->next;
-    return r != NULL;
+    size_t n;
+    const struct span *projects = draft_list_reviewing_projects(set, kv, d, arena, &n);
+    return span_list_contains(projects, n, project);
 }
 
 const char *draft_why_caller_cannot_approve(const struct change_set *c, const struct kv *kv,

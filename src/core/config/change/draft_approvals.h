@@ -63,6 +63,9 @@ const char *draft_describe_missing(const struct draft_missing *m, struct arena *
 /* Returns "it has 1 of 2 approvals, and lacks ...". */
 const char *draft_describe_tally(const struct draft_tally *tally, size_t given,
                                  struct arena *arena);
+/* Returns the projects whose approval the draft needs. It analyzes no very large draft. */
+struct span *draft_list_reviewing_projects(const struct change_set *set, const struct kv *kv,
+                                           const struct draft *d, struct arena *arena, size_t *n);
 /* True if the draft changes something outside the project that its reviewed values refer to. */
 bool draft_needs_review_of_project(const struct change_set *set, const struct kv *kv,
                                    const struct draft *d, struct span project, struct arena *arena);
