@@ -139,6 +139,7 @@ class OneServerTest(unittest.TestCase):
             self.node.start()
             if "--copy" in options:
                 self.write("copied")
+                self.assertIn("test copy", self.await_status(state="failing")["error"])
                 answer = self.node.rest.expect(502, "POST", "notifications/webhook:test")
                 self.assertIn("test copy", answer.text)
             else:

@@ -21,6 +21,8 @@ enum {
     NOTIFY_PAUSE_MAX_MS = 60000,
 };
 
+#define NOTIFY_COPY_ERROR "this cluster is a test copy, which sends nothing"
+
 /* Targets that fail have their own threads, so that they cannot occupy those of the others. */
 enum notify_pool { POOL_HEALTHY, POOL_FAILING, POOL_TESTS, POOLS };
 

@@ -36,12 +36,22 @@ static enum err describe(struct call_request *request)
     return ERR_OK;
 }
 
-static void answer(const struct target_call *c)
+static struct notify_statuses list_targets(const struct target_call *c)
 {
     struct span prefix = notify_target_key(c->asked->target.project, SPAN_NONE, c->arena);
+    struct notify_statuses all = notify_list(c->node->machine.kv, prefix, c->arena);
+    for (size_t i = 0; i < all.n && node_is_copy(c->node); i++) {
+        all.items[i].progress.failing = true;
+        memcpy(all.items[i].progress.error, NOTIFY_COPY_ERROR, sizeof(NOTIFY_COPY_ERROR));
+    }
+    return all;
+}
+
+static void answer(const struct target_call *c)
+{
     struct http_answer a;
     if (c->asked->verb == TARGET_LIST)
-        target_answer_list(notify_list(c->node->machine.kv, prefix, c->arena), c->arena, &a);
+        target_answer_list(list_targets(c), c->arena, &a);
     else
         target_answer_done(c->asked, c->secret, c->arena, &a);
     call_answer_http(c->request.call, &a);

@@ -133,7 +133,7 @@ static const char *prepare(struct sending *s, const struct notify_target *t,
     struct notify_address to;
     struct notify_request request;
     if (node_is_copy(n))
-        return "this cluster is a test copy, which sends nothing";
+        return NOTIFY_COPY_ERROR;
     enum err e = unseal(n, t, plain);
     if (e != ERR_OK)
         return arena_format(&n->turn, "cannot decrypt the URL: %s", err_native_text(e));
