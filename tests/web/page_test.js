@@ -2,8 +2,9 @@
 // nothing), CHROMIUM. Waits for what is seen, never for time. Prints "N passed, M failed".
 const { openedSince, picture, start, stop } = require("./browser.js");
 
-// In this order: the first needs an empty server, access_test.js turns sign-in on, and the last two
-// leave hundreds of projects and a rollout in the shop.
+// In this order: the first needs an empty server, no test before views_test.js changes the shop,
+// access_test.js turns sign-in on, and the last two leave hundreds of projects and a rollout in the
+// shop.
 const tests = {
   ...require("./overview_test.js"),
   ...require("./configs_test.js"),
@@ -34,6 +35,8 @@ const tests = {
   ...require("./jobs_test.js"),
   ...require("./many_test.js"),
   ...require("./path_test.js"),
+  ...require("./shop_problems_test.js"),
+  ...require("./settings_test.js"),
   ...require("./can_i_test.js"),
   ...require("./access_test.js"),
   ...require("./people_test.js"),

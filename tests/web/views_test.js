@@ -47,7 +47,7 @@ const VIEWS = {
   settings: ["settings", "data-dir"],
   audit: ["audit?user=reviewer", "mail/batch_size"],
   access: ["access", "expires in"],
-  overview: ["overview", "(20 → 5)"],
+  overview: ["overview", "mail/batch_size"],
 };
 
 const look = (suffix, options) => async () => {
