@@ -78,7 +78,7 @@ def test_members_restart_one_at_a_time_and_a_failure_can_be_resumed() -> None:
         assert status == 1 and "may not run" in printed and "the way back is closed" in printed
         assert "cannot rise" not in printed and not holds(cluster.running()[0], *root)
         status, printed, restarted = restart_all(cluster, *root)
-        assert status and not restarted
+        assert status and not restarted and "not connected to all members" not in printed
 
 
 @confman_only

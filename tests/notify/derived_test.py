@@ -60,11 +60,14 @@ class DerivedTest(Case):
         for names in ["unused"], ["own"], ["rate", "own"], ["rate"]:
             number = mint.rest["developer"].post("drafts", dict(changes=[
                 dict(key="mint/" + name, environment="prod", value="b") for name in names]))["id"]
+        refused = mint.rest["approver"].ask("POST", f"drafts/{number}:approve", {})
+        self.assertIn("needs the review of project shop", refused.json["detail"])
         self.shop.rest["approver"].post(f"drafts/{number}:approve", {})
         self.assertEqual(self.sentences("approved"), [
             f"Draft {number} by mint-developer waits for review in prod: mint/rate",
             f"Draft {number} was approved in prod by shop-approver: mint/rate"])
         self.assertEqual(self.hook.events()[0]["page"], f"#/drafts?id={number}&project=shop")
+        self.assertEqual(json.loads(self.hook.posts[0].body)["ui_url"], self.node.url + "/ui/")
 
     def test_a_draft_of_two_projects_names_only_the_own_objects(self) -> None:
         self.add()

@@ -188,6 +188,7 @@ static void write_events(const struct notify_message *m, struct buf *out)
     jsonw_open(&w, out);
     jsonw_object(&w);
     jsonw_put_string(&w, "type", "events");
+    jsonw_put_text_if_set(&w, "ui_url", m->ui_url);
     jsonw_put_array(&w, "events");
     for (size_t i = 0; i < m->n; i++)
         jsonw_raw(&w, m->items[i].json);

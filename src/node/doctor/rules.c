@@ -256,9 +256,9 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
         struct votes v = count_votes(c);
         struct doctor_finding *x = doctor_add(
             r, DOCTOR_SPACE, DOCTOR_ERROR, m,
-            "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
-            doctor_format_size(r, f->disk_free_bytes), doctor_format_size(r, f->store_bytes),
-            doctor_format_size(r, f->store_bytes_max));
+            "%s has no space: its store uses %s of %s, and its disk has %s free", m->name,
+            doctor_format_size(r, f->store_bytes), doctor_format_size(r, f->store_bytes_max),
+            doctor_format_size(r, f->disk_free_bytes));
         x->action = disk_low && percent < DOCTOR_FULL_PERCENT ? end_nospace : shrink;
         bool everywhere = m->id == c->leader || v.reachable < v.needed + v.full;
         bool here = m == c->self && c->self_refuses_writes;

@@ -164,7 +164,8 @@ static bool check_leader(struct restart_cluster *c, const struct pages *p)
     return true;
 }
 
-static bool check_member(struct restart_cluster *c, struct restart_member *m, struct arena *arena)
+static bool check_member(struct restart_cluster *c, struct restart_member *m, struct pages *leader,
+                         struct arena *arena)
 {
     struct pages p = { "", "" };
     if (!read_member(c, m, &p, arena))
@@ -176,17 +177,22 @@ static bool check_member(struct restart_cluster *c, struct restart_member *m, st
             c->leader = &c->members[i];
     if (!c->leader || !names_member(p.ready, "\nleader: ", c->leader))
         return fail(c, "the members do not agree on their leader");
-    return m != c->leader || check_leader(c, &p);
+    if (m == c->leader)
+        *leader = p;
+    return true;
 }
 
 bool restart_probe_cluster(struct restart_cluster *c)
 {
     struct arena arena;
+    struct pages leader = { "", "" };
     bool healthy = true;
     arena_open(&arena, &cli_heap);
     c->leader = NULL;
     for (size_t i = 0; healthy && i < c->n; i++)
-        healthy = check_member(c, &c->members[i], &arena);
+        healthy = check_member(c, &c->members[i], &leader, &arena);
+    /* This comes last, because the leader does not name the member that it misses. */
+    healthy = healthy && check_leader(c, &leader);
     arena_close(&arena);
     return healthy;
 }

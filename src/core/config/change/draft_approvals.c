@@ -339,6 +339,13 @@ const char *draft_why_caller_cannot_approve(const struct change_set *c, const st
     const char *why = judge_user(&j, caller.len ? caller : SPAN("anonymous"), SPAN_NONE);
     if (!why)
         return NULL;
+    const struct guard_review *r = j.demands.reviews;
+    if (r && !r->next && r->project.len &&
+        draft_authorize_review_of_all_keys(&r->keys, SPAN_NONE) != ERR_OK)
+        return arena_format(arena,
+                            "permission denied: the draft needs the review of project %.*s; ask "
+                            "an approver or owner there",
+                            SPAN_ARG(r->project));
     return caller.len ? arena_format(arena, "permission denied: %s; ask another reviewer", why)
                       : "without authentication everybody is the author, so no approval counts; "
                         "enable it with confman auth enable";
