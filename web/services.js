@@ -428,10 +428,10 @@ function serviceDrawer(view) {
     if (!s.name) return;
     try {
       const found = worstFirst(await get(explainPath(s))),
-        { findings = [] } = health.report ?? (await peek("/v1/doctor")) ?? {},
+        report = health.report ?? (await peek("/v1/doctor")),
         isOfIt = (/** @type {any} */ f) =>
           f.service === s.name && f.namespace === (s.namespace || DEFAULT_NS),
-        before = await suspects(findings.find(isOfIt), diagnose(found).since);
+        before = await suspects(report?.findings?.find(isOfIt), diagnose(found).since);
       if (idOf(s) !== idOf(opened())) return;
       instances = found;
       update(

@@ -291,6 +291,7 @@ def test_writes_whose_clients_leave_have_a_record(cluster: Cluster) -> None:
         request.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER,
                                            struct.pack("ii", 1, 0))
         request.connection.close()
+    wait_until(lambda: leader.metrics()["confman_connections"] == 1, 30, "every reset is noticed")
     wait_until(lambda: outcomes(leader), 30, "the write that was not proposed has a record")
     for member in followers:
         member.resume()
