@@ -305,9 +305,10 @@ def test_every_member_follows_at_once() -> None:
         shop.rest["owner"].post("projects/shop/keys", dict(environment="dev", name="web",
                                                            issuer="k8s", subject="web"))
         token = issuer.token(sub="web", aud="confman/shop")
+        read = "config?consistency=linearizable"    # Other reads may lag behind a revocation.
         for node in cluster.running():
-            node.rest.get("config", token=token)
+            node.rest.get(read, token=token)
         root.delete("issuers/k8s")
         for node in cluster.running():
-            node.rest.expect(401, "GET", "config", token=token)
+            node.rest.expect(401, "GET", read, token=token)
     issuer.close()
