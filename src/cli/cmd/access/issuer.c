@@ -97,7 +97,7 @@ static const struct cli_verb issuer_verbs[] = {
     { "list", VERB_READS, .method = "GET", .path = "/v1/issuers", .print = print_issuers,
       .text = "list the issuers" },
     { "remove NAME", VERB_DESTROYS, .method = "DELETE", .path = "/v1/issuers/$1", .says = "OK",
-      .text = "remove an issuer, whose tokens stop working at once; only root may",
+      .text = "remove an issuer, and so revoke its tokens; only root may",
       .would = "remove issuer $1, and end the access of its tokens" },
     { 0 },
 };
