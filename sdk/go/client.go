@@ -144,6 +144,7 @@ type Client struct {
 	hasWritten    atomic.Bool
 	flags         atomic.Pointer[Flags]  // set under mu
 	project       atomic.Pointer[string] // nil until it is known, and "" if there is none
+	tracker       tracker
 	cacheKey      cipher.AEAD
 	closing       chan struct{}  // closed by Close
 	lockWork      sync.WaitGroup // the held locks, the waits for locks, and the observers
@@ -203,17 +204,19 @@ func newClient(options Options) *Client {
 	c := &Client{options: options, now: time.Now, usageInterval: time.Minute,
 		saveDelay: 2 * time.Second, streams: map[*stream]bool{}, closing: make(chan struct{}),
 		registrations: map[*Registration]bool{}, lists: map[string]*instanceList{}}
-	c.throttle.now = time.Now
+	c.throttle.now, c.tracker.client = time.Now, c
 	c.adoptProject(options.Project)
 	c.authorization.Store(new(string))
 	return c
 }
 
 func init() {
-	double.NewClient = func(server http.RoundTripper, project string, onError func(error)) any {
+	double.NewClient = func(server http.RoundTripper, project string, onError func(error),
+		onTrack func(string, FlagContext, float64)) any {
 		c := newClient(Options{Name: "test", Project: project, Timeout: time.Minute, OnError: onError})
 		c.endpoints = []*endpoint{{"confmantest", "memory://confmantest", &http.Transport{}}}
 		c.endpoints[0].transport.RegisterProtocol("memory", server)
+		c.tracker.record = onTrack
 		return c
 	}
 }
@@ -225,8 +228,8 @@ func (c *Client) String() string { return "confman.Client(" + c.options.Name + "
 func (c *Client) GoString() string { return c.String() }
 
 // Close announces an orderly shutdown, ends all subscriptions, releases all locks, deregisters all
-// instances, and sends the evaluation counts of flags. It waits for running callbacks, so do not
-// call it from one.
+// instances, and sends the evaluation counts of flags and the last outcomes. It waits for running
+// callbacks, so do not call it from one.
 func (c *Client) Close() (err error) {
 	c.mu.Lock()
 	var streams []*stream // each stays in c.streams until its callbacks have returned
@@ -251,6 +254,7 @@ func (c *Client) Close() (err error) {
 		flags.close()
 	}
 	c.lockWork.Wait()
+	c.tracker.wait()
 	for _, e := range c.endpoints {
 		e.transport.CloseIdleConnections()
 	}

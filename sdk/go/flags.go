@@ -84,8 +84,7 @@ type Flags struct {
 	watchers  []func(FlagStatus)
 	status    FlagStatus
 
-	warned   sync.Map
-	warnings atomic.Int64 // the size of warned
+	warnings warnings
 
 	// Only the stream's goroutine uses these.
 	unanswered int      // attempts in a row that have reached no member
@@ -249,15 +248,27 @@ func (f *Flags) warnOfMissing(set *flagSet, name string) string {
 	return warning
 }
 
-// warnOnce keeps frequent evaluations from filling the log.
 func (f *Flags) warnOnce(topic, warning string) {
-	if _, isKnown := f.warned.Load(topic); isKnown || f.warnings.Load() >= maxWarnings {
-		return
-	}
-	if _, isKnown := f.warned.LoadOrStore(topic, true); !isKnown {
-		f.warnings.Add(1)
+	if f.warnings.isFirst(topic) {
 		f.client.report(errors.New(warning))
 	}
+}
+
+// warnings keeps frequent calls from filling the log.
+type warnings struct {
+	topics sync.Map
+	size   atomic.Int64
+}
+
+func (w *warnings) isFirst(topic string) bool {
+	if _, isKnown := w.topics.Load(topic); isKnown || w.size.Load() >= maxWarnings {
+		return false
+	}
+	_, isKnown := w.topics.LoadOrStore(topic, true)
+	if !isKnown {
+		w.size.Add(1)
+	}
+	return !isKnown
 }
 
 func failedEvaluation(name, source, code, message string) *Evaluation {

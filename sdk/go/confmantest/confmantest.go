@@ -35,6 +35,14 @@ type Server struct {
 	takenAway     string // the place whose holder has yet to notice LoseLock
 	refusal       error  // from the last acknowledgement that had one
 	errors        []error
+	outcomes      []Outcome
+}
+
+// Outcome is a call of Track. Context is a shallow copy, which is empty for Config.Track.
+type Outcome struct {
+	Metric  string
+	Context confman.FlagContext
+	Value   float64
 }
 
 // New returns a Client and its Server. The Client is closed when the test ends.
@@ -53,7 +61,7 @@ func NewInProject(t testing.TB, project string) (*confman.Client, *Server) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.errors = append(s.errors, err)
-	}).(*confman.Client)
+	}, s.track).(*confman.Client)
 	t.Cleanup(func() {
 		if err := s.client.Close(); err != nil {
 			t.Error(err)
@@ -139,6 +147,23 @@ func (s *Server) Errors() []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]error(nil), s.errors...)
+}
+
+func (s *Server) track(metric string, user confman.FlagContext, value float64) {
+	copied := confman.FlagContext{}
+	for name, field := range user {
+		copied[name] = field
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.outcomes = append(s.outcomes, Outcome{metric, copied, value})
+}
+
+// Tracked returns the outcomes so far, in order. The Server accepts any name of a metric.
+func (s *Server) Tracked() []Outcome {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return append([]Outcome(nil), s.outcomes...)
 }
 
 // Wait returns when the application has handled all changes. The setters and the Client's writes do

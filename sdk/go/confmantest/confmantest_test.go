@@ -133,3 +133,18 @@ func TestLockPassesToTheNextInTheQueue(t *testing.T) {
 	<-third.Lost()
 	equal(t, <-observed, confman.ErrClosed)
 }
+
+func TestOutcomesAreRecorded(t *testing.T) {
+	client, server := confmantest.New(t)
+	config, err := confman.Load(ctx, client, confman.Spec[struct{}]{})
+	equal(t, err, nil)
+	user := confman.FlagContext{"targetingKey": "ann"}
+	equal(t, client.Flags(ctx).Track("failed", user, 1), nil)
+	user["targetingKey"] = "bob"
+	equal(t, config.Track("latency", 12.5), nil)
+	refusal := config.Track("latency", 1e16)
+	equal(t, server.Errors(), []error{refusal})
+	equal(t, server.Tracked(), []confmantest.Outcome{
+		{Metric: "failed", Context: confman.FlagContext{"targetingKey": "ann"}, Value: 1},
+		{Metric: "latency", Context: confman.FlagContext{}, Value: 12.5}})
+}

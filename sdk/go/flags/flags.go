@@ -3,6 +3,7 @@
 package flags
 
 import (
+	"context"
 	"errors"
 	"net/http"
 
@@ -11,16 +12,35 @@ import (
 	"github.com/open-feature/go-sdk/openfeature"
 )
 
+type tracker struct{ client *confman.Client }
+
+// Track passes the value of the details to Client.Track. Errors go to Options.OnError.
+func (t tracker) Track(_ context.Context, metric string, user openfeature.EvaluationContext,
+	details openfeature.TrackingEventDetails) {
+	fields := user.Attributes() // a copy
+	if user.TargetingKey() != "" {
+		fields[openfeature.TargetingKey] = user.TargetingKey()
+	}
+	_ = t.client.Track(metric, fields, details.Value())
+}
+
+// RemoteProvider is OpenFeature's OFREP provider, with tracking.
+type RemoteProvider struct {
+	*ofrep.Provider
+	tracker
+}
+
 // NewProvider returns an OFREP provider that uses the client's endpoints, TLS settings,
 // credentials and environment. Each of its evaluations is a request.
-func NewProvider(client *confman.Client) *ofrep.Provider {
+func NewProvider(client *confman.Client) *RemoteProvider {
 	// The transport replaces the scheme and host with those of an endpoint.
-	return ofrep.NewProvider("http://confman.invalid", ofrep.WithClient(&http.Client{
+	provider := ofrep.NewProvider("http://confman.invalid", ofrep.WithClient(&http.Client{
 		Transport: client.Transport(),
 		CheckRedirect: func(*http.Request, []*http.Request) error {
 			return http.ErrUseLastResponse
 		},
 	}))
+	return &RemoteProvider{provider, tracker{client}}
 }
 
 // Setup makes NewInProcessProvider(client) OpenFeature's default provider, and returns a client

@@ -18,6 +18,7 @@ const firstEventDelay = 100 * time.Millisecond
 // InProcessProvider is an OpenFeature provider that evaluates with Client.Flags. Its status is ERROR
 // until there are flags, and STALE while no server keeps them current.
 type InProcessProvider struct {
+	tracker
 	flags  func() *confman.Flags
 	events chan openfeature.Event
 
@@ -30,7 +31,7 @@ type InProcessProvider struct {
 // NewInProcessProvider returns the provider that Setup uses, for one of OpenFeature's domains.
 // Register it with SetNamedProvider: after a failed Init, the functions that wait ignore its events.
 func NewInProcessProvider(client *confman.Client) *InProcessProvider {
-	p := &InProcessProvider{events: make(chan openfeature.Event, 256)}
+	p := &InProcessProvider{tracker: tracker{client}, events: make(chan openfeature.Event, 256)}
 	p.flags = sync.OnceValue(func() *confman.Flags {
 		flags := client.Flags(context.Background())
 		flags.OnChange(func(names []string) {

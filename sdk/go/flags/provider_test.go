@@ -35,3 +35,22 @@ func TestSetup(t *testing.T) {
 	equal(<-changes, []string{"on"})
 	equal(features.Boolean(ctx, "on", false, user), true)
 }
+
+func TestBothProvidersTrack(t *testing.T) {
+	client, server := confmantest.New(t)
+	t.Cleanup(openfeature.Shutdown)
+	user := openfeature.NewEvaluationContext("ann", map[string]any{"plan": "pro"})
+	for _, provider := range []openfeature.FeatureProvider{
+		NewProvider(client), NewInProcessProvider(client)} {
+		if err := openfeature.SetProviderAndWait(provider); err != nil {
+			t.Fatal(err)
+		}
+		openfeature.NewDefaultClient().Track(t.Context(), "latency", user,
+			openfeature.NewTrackingEventDetails(2.5))
+	}
+	want := confmantest.Outcome{Metric: "latency", Value: 2.5,
+		Context: map[string]any{"targetingKey": "ann", "plan": "pro"}}
+	if got := server.Tracked(); !reflect.DeepEqual(got, []confmantest.Outcome{want, want}) {
+		t.Fatalf("got %v, want %v twice", got, want)
+	}
+}

@@ -144,6 +144,8 @@ func execute(client *confman.Client, config *confman.Config[settings], line stri
 		emitSettings("current", current)
 	case "evaluate":
 		return evaluate(client, rest(line, 1))
+	case "track":
+		return track(client, config, strings.SplitN(line, " ", 4))
 	case "read":
 		return read(client, words[1])
 	case "put":
@@ -278,17 +280,40 @@ func orNull(text string) any {
 	return text
 }
 
+func openFlags(client *confman.Client) {
+	if features == nil {
+		features = client.Flags(ctx)
+		features.OnEvaluation(func(confman.Evaluation, confman.FlagContext) { hooked++ })
+		features.OnChange(func([]string) { emit("flags_changed", fields{}) })
+	}
+}
+
+// track ignores the errors of Track, because OnError shows each once.
+func track(client *confman.Client, config *confman.Config[settings], words []string) error {
+	value, err := strconv.ParseFloat(words[2], 64)
+	if err != nil {
+		return err
+	}
+	if len(words) == 3 {
+		_ = config.Track(words[1], value)
+		return nil
+	}
+	var user confman.FlagContext
+	if err := json.Unmarshal([]byte(words[3]), &user); err != nil {
+		return err
+	}
+	openFlags(client)
+	_ = features.Track(words[1], user, value)
+	return nil
+}
+
 func evaluate(client *confman.Client, path string) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer file.Close()
-	if features == nil {
-		features = client.Flags(ctx)
-		features.OnEvaluation(func(confman.Evaluation, confman.FlagContext) { hooked++ })
-		features.OnChange(func([]string) { emit("flags_changed", fields{}) })
-	}
+	openFlags(client)
 	results := []fields{}
 	for decoder := json.NewDecoder(file); decoder.More(); {
 		var question struct {

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"log"
 	"os"
+	"strconv"
+	"strings"
 
 	"confman.invalid/confman"
 	"confman.invalid/confman/flags"
@@ -17,6 +19,20 @@ import (
 func say(fields map[string]any) {
 	line, _ := json.Marshal(fields)
 	fmt.Println(string(line))
+}
+
+func track(features *openfeature.Client, metric, number, text string) {
+	var fields map[string]any
+	if err := json.Unmarshal([]byte(text), &fields); err != nil {
+		log.Fatal(err)
+	}
+	key, _ := fields["targetingKey"].(string)
+	delete(fields, "targetingKey")
+	var details openfeature.TrackingEventDetails
+	if value, err := strconv.ParseFloat(number, 64); err == nil {
+		details = openfeature.NewTrackingEventDetails(value)
+	}
+	features.Track(context.Background(), metric, openfeature.NewEvaluationContext(key, fields), details)
 }
 
 func main() {
@@ -39,6 +55,10 @@ func main() {
 	}
 	user := openfeature.NewEvaluationContext("user-7", nil)
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
+		if words := strings.SplitN(input.Text(), " ", 4); words[0] == "track" {
+			track(features, words[1], words[2], words[3])
+			continue
+		}
 		result, err := features.BooleanValueDetails(context.Background(), "new-checkout", false, user)
 		var code any
 		if err != nil {
