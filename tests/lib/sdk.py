@@ -19,6 +19,8 @@ It reads one command a line, and closes the client at the end of its input:
     bench                               bench {ns}: the cost of reading `timeout`
     clients N                           opened; then all {timeout, at_us} whenever N further clients
                                         have all been called back with one `timeout`
+    track METRIC VALUE [JSON]           nothing; with a context the flags track, without it the
+                                        config. VALUE may be NaN or Infinity
 
 The drivers of the SDKs have more commands. JSON is the rest of the line.
 

@@ -1,8 +1,9 @@
 """The status of the OpenFeature providers, as each language's OpenFeature SDK reports it.
 
 A provider_driver sets the provider up, and prints `provider {type, message}` for each event of its
-status. For each line of its input it evaluates new-checkout for user-7, and prints
-`evaluated {status, value, error}`.
+status. For each line `evaluate` it evaluates new-checkout for user-7, and prints
+`evaluated {status, value, error}`. `track METRIC VALUE JSON` calls OpenFeature's track, without a
+value if VALUE is -.
 """
 import os
 

@@ -27,6 +27,7 @@ from ._flags import AsyncFlags, BaseFlags, Flags
 from ._listeners import ErrorListener, LoopListener, on_loop, refuse_coroutines
 from ._locks import AsyncLock, BaseLock, Leader, Lock, Observer, Requests, leader_in
 from ._options import Path, variable
+from ._outcomes import Reporter
 from ._services import Balancer, Instance, Registration, Service
 from ._subscription import Session, Subscription
 from ._transport import Transport
@@ -124,6 +125,7 @@ class BaseClient:
         self._parts: list[AnyPart] = []
         self._shared_flags: BaseFlags | None = None
         self._begin_process(instance)
+        session.reporter = Reporter(session.transport, session.selection, self._rollout_headers)
         _clients.add(self)
 
     @property
@@ -140,6 +142,7 @@ class BaseClient:
         """Runs in the child. The connections and registrations are the parent's: the child must not
         read its responses, announce its shutdown or deregister it."""
         self._transport.after_fork()
+        self._session.reporter.begin_process()
         self._begin_process(self._given_instance and f"{self._given_instance}-{os.getpid()}")
         # The parent validates the same configs, and answers for them in rollouts. A child may end
         # at any time and without notice, which must not count as a crash.
@@ -152,6 +155,10 @@ class BaseClient:
 
     def _configs(self) -> list[Config[object]]:
         return [part for part in self._parts if isinstance(part, Config) and not part._closed]
+
+    def _rollout_headers(self) -> dict[str, str]:
+        """Outcomes have the labels by which a rollout chooses this client's configs."""
+        return next((c._headers for c in self._configs()), {"X-Confman-Client": self._identity})
 
     def _cache_path(self, given: Path | None, suffix: str = "") -> Path | None:
         if given is not None or not self._reads_variables:
@@ -278,6 +285,7 @@ class BaseClient:
             isinstance(exception, Exception))
         with self._lock:
             parts, self._parts, self._closed = self._parts, [], True
+        self._session.reporter.close()
         # A rollout must learn of the shutdown before it sees the registration disappear.
         for subscription in (p for p in parts if isinstance(p, Subscription)):
             subscription._close(orderly=not failed)

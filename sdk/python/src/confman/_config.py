@@ -61,6 +61,11 @@ class Config(Subscription, Generic[T]):
     def value(self, value: T) -> None:
         self._value = value
 
+    def track(self, metric: str, value: float) -> None:
+        """Counts an outcome for the rollouts of configs that watch this metric. It neither waits
+        nor raises: bad input goes to the error listener, once."""
+        self._session.reporter.track(metric, None, value, self._on_error)
+
     def _change_listeners(self) -> Sequence[object]:
         return [self._on_change] if self._on_change else []
 

@@ -31,6 +31,13 @@ class BaseFlags:
         with self._subscription._state_lock:
             self._hooks += (hook,)
 
+    def track(self, metric: str, context: Context, value: float) -> None:
+        """Counts an outcome for the rollouts that watch this metric. Pass the context of the
+        evaluation. It neither waits nor raises: bad input goes to the error listener, once."""
+        subscription = self._subscription
+        subscription._session.reporter.track(metric, {} if context is None else context, value,
+                                             subscription._on_error)
+
     def _listen(self, listener: ChangeListener) -> None:
         subscription = self._subscription
         with subscription._state_lock:

@@ -10,6 +10,7 @@ from ._cache import Owner
 from ._cipher import Cipher
 from ._errors import AuthError, ConfmanError, UnavailableError
 from ._listeners import ErrorListener, LoopListener, report, running_loop
+from ._outcomes import Reporter
 from ._stream import Dispensable, Message, Stream, Subscriber, UnknownEnvironment
 from ._transport import Response, Transport
 
@@ -28,6 +29,7 @@ class Session:
     given_project: str = ""
     key_project: str | None = None  # as a server or a cache file has named it; "" if there is none
     cipher: Cipher | None = None
+    reporter: Reporter = dataclasses.field(init=False)
 
     @property
     def project(self) -> str:

@@ -1,5 +1,6 @@
 """Makes a client's flags an OpenFeature provider. Needs the extra `flags`."""
 import contextlib
+import math
 from typing import Any
 
 from openfeature import api
@@ -9,6 +10,7 @@ from openfeature.event import ProviderEvent, ProviderEventDetails
 from openfeature.exception import ErrorCode, ProviderNotReadyError
 from openfeature.flag_evaluation import FlagResolutionDetails, Reason
 from openfeature.provider import AbstractProvider, Metadata
+from openfeature.track import TrackingEventDetails
 
 from ._client import AsyncClient, Client
 from ._evaluation import Context, Evaluation
@@ -83,6 +85,12 @@ class _Provider(AbstractProvider):
         if state == "error":
             self._announced = state
             raise ProviderNotReadyError(cause)
+
+    def track(self, tracking_event_name: str, evaluation_context: EvaluationContext | None = None,
+              tracking_event_details: TrackingEventDetails | None = None) -> None:
+        value = tracking_event_details.value if tracking_event_details else None
+        self._flags.track(tracking_event_name, _plain(evaluation_context),
+                          math.nan if value is None else value)
 
     def follow(self) -> None:
         """Starts the events. OpenFeature sets the status after `initialize`, so it would overwrite

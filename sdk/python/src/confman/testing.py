@@ -16,8 +16,10 @@ from urllib.parse import parse_qsl, unquote
 from ._changes import value_fields
 from ._client import AsyncClient, BaseClient, Client
 from ._credentials import Credentials
+from ._evaluation import Context
 from ._locks import BaseLock
 from ._options import Endpoint
+from ._outcomes import Reporter
 from ._services import Instance
 from ._stream import Message, Stream, Subscriber
 from ._subscription import Session
@@ -224,14 +226,27 @@ class _Stream(Stream):
                 self._state.streams.remove(self)
 
 
+class _Recorder(Reporter):
+    def __init__(self, transport: Transport, tracked: list[tuple[str, Context | None, float]]):
+        super().__init__(transport, {}, dict)
+        self._tracked = tracked
+
+    def _keep(self, metric: str, context: Context | None, value: float, on_error: object) -> bool:
+        self._tracked.append((metric, None if context is None else {**context}, value))
+        return True
+
+
 class _BaseFakeServer:
+    tracked: list[tuple[str, Context | None, float]]
+    """The metric, context and value of each outcome. A config's outcome has no context."""
+
     def __init__(self, configs: Mapping[str, object] | None = None,
                  flags: Mapping[str, object] | None = None,
                  instances: Mapping[str, Iterable[Instance | str]] | None = None,
                  project: str = "") -> None:
         """The arguments are the first configs, flags and instances, as for the setters. With a
         project, the clients belong to it, and the setters also take short names."""
-        self._state, self._project = _State(), project
+        self._state, self._project, self.tracked = _State(), project, []
         self._clients = weakref.WeakSet[BaseClient]()
         self._set_configs(configs or {})
         for name, value in (flags or {}).items():
@@ -250,6 +265,7 @@ class _BaseFakeServer:
             lambda transport, subscriber: _Stream(transport, subscriber, self._state)))
         client = kind.__new__(kind)     # The constructor would read the CONFMAN_ variables.
         client._open(session, "test", None, {}, reads_variables=False)
+        session.reporter = _Recorder(session.transport, self.tracked)
         self._clients.add(client)
         return client
 

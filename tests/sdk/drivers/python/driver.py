@@ -167,6 +167,12 @@ def serve(stack: contextlib.ExitStack, client: confman.Client,
                 case ["evaluate", path]:
                     evaluator = evaluator or Evaluator(client)
                     evaluator.evaluate(path)
+                case ["track", metric, value]:
+                    config.track(metric, float(value))
+                case ["track", metric, value, *_]:
+                    evaluator = evaluator or Evaluator(client)
+                    context = json.loads(line.split(maxsplit=3)[3])
+                    evaluator.flags.track(metric, context, float(value))
                 case ["read", key]:
                     entry = client.get(key)
                     emit("read", value=entry and entry.value, version=entry and entry.version)
