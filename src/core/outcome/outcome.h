@@ -68,8 +68,6 @@ const char *outcome_cell_of_value(const struct outcome_metric *m, double value,
                                   struct outcome_cell *out);
 /* Returns why no values of this kind can add up to the reported cell, or NULL. */
 const char *outcome_check_cell(enum outcome_kind kind, struct outcome_cell cell);
-/* Returns the bucket of a user's targeting key, as the SDKs compute it. */
-uint32_t outcome_user_bucket(struct span targeting_key);
 
 /* ---- the tally ---- */
 
@@ -91,7 +89,8 @@ bool outcome_add_users(struct outcome_tally *t, size_t metric, size_t wave,
                        enum outcome_group group, size_t bucket, struct outcome_cell cell);
 bool outcome_add_host(struct outcome_tally *t, size_t metric, size_t wave, struct outcome_host host,
                       struct outcome_cell cell);
-/* Forgets the hosts for which `takes_part` returns false, with their past. */
+/* Stops comparing the hosts for which `takes_part` returns false. Their past is kept while another
+ * host of their application takes part, because a pod's replacement is compared with it. */
 void outcome_keep_hosts(struct outcome_tally *t,
                         bool (*takes_part)(void *context, uint32_t bucket, uint32_t application),
                         void *context);
