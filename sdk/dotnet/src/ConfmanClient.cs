@@ -16,6 +16,7 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     private volatile ILogger? _logger;
     private ConfmanFlags? _flags;
     private Task? _closing;
+    private Task? _reporting;
     private volatile bool _hasWritten;
 
     /// <summary>Checks the options. It does not connect yet.</summary>
@@ -30,6 +31,7 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     {
         Settings = new(options, variables);
         Transport = new(Settings, handler);
+        Outcomes = new(this, StartReporter);
         _onError = options.OnError;
         UseLogger(options.LoggerFactory);
         // A test may add this client to a host whose build has begun, which is too late to join.
@@ -44,6 +46,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     internal Settings Settings { get; }
 
     internal Transport Transport { get; }
+
+    internal OutcomeCounts Outcomes { get; }
 
     /// <summary>Loads the configs of the project, or all if the client has none.</summary>
     public Task<LiveConfig<T>> LoadAsync<T>(Action<T>? onChange = null, Action<T>? validate = null,
@@ -158,6 +162,12 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
         });
 
     /// <summary>
+    /// Counts an outcome for the rollouts of configs that watch the metric. It never waits for a
+    /// server or throws, and sends only sums. Each error is reported once as a background error.
+    /// </summary>
+    public void Track(string metric, double value) => Outcomes.Track(metric, null, value);
+
+    /// <summary>
     /// Returns the live list of a service's healthy instances. Calls with the same name and options
     /// return the same object. If no server answers within the timeout, the list has the cached
     /// instances or none, and fills later.
@@ -201,8 +211,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
     }
 
     /// <summary>
-    /// Announces an orderly shutdown, ends the subscriptions, releases locks and deregisters. It
-    /// waits for running listeners, so a listener must not wait for it.
+    /// Announces an orderly shutdown, ends the subscriptions, releases locks, deregisters and
+    /// reports the last outcomes. It waits for running listeners, so they must not wait for it.
     /// </summary>
     public ValueTask DisposeAsync()
     {
@@ -211,8 +221,9 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
             return new(_closing ??= Task.Run(async () =>
             {
                 await _closed.CancelAsync();
-                await Task.WhenAll(
-                    Parts<IAsyncDisposable>().Select(part => part.DisposeAsync().AsTask()));
+                await Task.WhenAll(Parts<IAsyncDisposable>()
+                    .Select(part => part.DisposeAsync().AsTask())
+                    .Append(_reporting ?? Task.CompletedTask));
                 Transport.Dispose();
             }));
         }
@@ -305,6 +316,15 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
 
     [LoggerMessage(EventId = 1, Level = LogLevel.Warning, Message = "{Problem}")]
     private static partial void LogError(ILogger logger, string problem);
+
+    private void StartReporter()
+    {
+        lock (_lock)
+        {
+            _reporting ??= _closing is not null ? null : Background.Start(
+                () => new OutcomeReporter(this, Outcomes).RunAsync(_closed.Token));
+        }
+    }
 
     private T Add<T>(T part) where T : IAsyncDisposable
     {

@@ -26,6 +26,21 @@ internal static class ProjectTests
         await Throws<ConfmanException>(() => new FakeConfman("Shop"), "CONFMAN_PROJECT");
     }
 
+    public static async Task OutcomesAreRecorded()
+    {
+        await using var fake = new FakeConfman("shop");
+        var user = new Dictionary<string, object?> { ["targetingKey"] = "ann" };
+        (await fake.Client.GetFlagsAsync()).Track("failed", user, 1);
+        user["targetingKey"] = "bob";
+        fake.Client.Track("latency", 12);
+        fake.Client.Track("latency", 1e16);
+        fake.Client.Track("latency", double.NaN);
+        Equal(string.Join("; ", fake.Tracked.Select(each =>
+            $"{each.Metric} {string.Concat(each.Context.Values)} {each.Value}")),
+            "failed ann 1; latency  12");
+        Equal(fake.Errors.Count, 1);
+    }
+
     public static async Task ALoginGoesOnlyToItsOwnCluster()
     {
         using var server = new ScriptedServer();

@@ -7,6 +7,7 @@ namespace Confman;
 /// <typeparam name="T">The application's type for them.</typeparam>
 public sealed class LiveConfig<T> : IAsyncDisposable where T : class
 {
+    private readonly ConfmanClient _client;
     private readonly Action<T>? _onChange;
     private readonly Action<T>? _validate;
     private volatile T? _value;
@@ -15,7 +16,7 @@ public sealed class LiveConfig<T> : IAsyncDisposable where T : class
     internal LiveConfig(ConfmanClient client, string prefix, Action<T>? onChange,
         Action<T>? validate)
     {
-        (_onChange, _validate) = (onChange, validate);
+        (_client, _onChange, _validate) = (client, onChange, validate);
         Feed = client.Follow(prefix, Apply, isHeld: false);
     }
 
@@ -33,6 +34,9 @@ public sealed class LiveConfig<T> : IAsyncDisposable where T : class
     }
 
     internal ConfigFeed Feed { get; }
+
+    /// <inheritdoc cref="ConfmanClient.Track"/>
+    public void Track(string metric, double value) => _client.Track(metric, value);
 
     /// <summary>Ends the subscription. It waits for a running listener.</summary>
     public ValueTask DisposeAsync() => Feed.DisposeAsync();

@@ -76,6 +76,13 @@ public sealed class ConfmanFlags
             ?? await AskAsync(name, context, cancellationToken).ConfigureAwait(false), context);
     }
 
+    /// <summary>
+    /// Counts a user's outcome, such as 1 for a failed checkout and 0 for a good one, for the
+    /// rollouts of flags and configs. Otherwise it is like <see cref="ConfmanClient.Track"/>.
+    /// </summary>
+    public void Track(string metric, FlagContext context, double value) =>
+        _client.Outcomes.Track(metric, context ?? ReadOnlyDictionary<string, object?>.Empty, value);
+
     private FlagResult Announce(FlagResult result, FlagContext context)
     {
         if (Evaluated is { } listeners)

@@ -2,6 +2,9 @@ using System.Collections.Concurrent;
 
 namespace Confman.Testing;
 
+/// <summary>A call of Track. The context is a shallow copy, and empty without a user.</summary>
+public sealed record TrackedOutcome(string Metric, FlagContext Context, double Value);
+
 /// <summary>
 /// A confman in memory, for unit tests. It uses no socket and no CONFMAN_ variable.
 /// A change passes through the real binding, validation and listeners before its method returns.
@@ -10,6 +13,7 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
 {
     private readonly FakeServer _server = new();
     private readonly ConcurrentQueue<ConfmanException> _errors = new();
+    private readonly ConcurrentQueue<TrackedOutcome> _tracked = new();
     private readonly string? _project;
 
     /// <summary>Starts without configs, flags and instances.</summary>
@@ -27,6 +31,8 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
             OnError = _errors.Enqueue,
             Timeout = TimeSpan.FromMinutes(1),
         }, _ => null, _server);
+        Client.Outcomes.Recorder = (metric, context, value) =>
+            _tracked.Enqueue(new(metric, context?.ToDictionary() ?? [], value));
     }
 
     /// <summary>A real client. Give it to the code under test, or to AddConfman.</summary>
@@ -37,6 +43,9 @@ public sealed class FakeConfman : IAsyncDisposable, IDisposable
 
     /// <summary>The instances that the application has registered at the moment.</summary>
     public IReadOnlyList<ServiceRegistration> Registrations => _server.Registrations;
+
+    /// <summary>The outcomes so far, in order. Any name of a metric is accepted.</summary>
+    public IReadOnlyList<TrackedOutcome> Tracked => [.. _tracked];
 
     /// <summary>Sets a config.</summary>
     public void SetConfig(string key, object? value) =>

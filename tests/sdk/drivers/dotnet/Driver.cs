@@ -110,6 +110,14 @@ async Task ExecuteAsync(string line)
         case ["evaluate", ..]:
             Evaluate(line.Split(' ', 2)[1]);
             break;
+        case ["track", var metric, var value]:
+            client.Track(metric, double.Parse(value, CultureInfo.InvariantCulture));
+            break;
+        case ["track", var metric, var value, ..]:
+            OpenFlags().Track(metric,
+                JsonSerializer.Deserialize<Dictionary<string, object?>>(line.Split(' ', 4)[3])!,
+                double.Parse(value, CultureInfo.InvariantCulture));
+            break;
         case ["read", var key]:
             var entry = await client.GetAsync(key);
             Emit("read", new { entry?.Value, entry?.Version });
@@ -206,7 +214,7 @@ async Task TransactAsync(JsonArray changes)
     }
 }
 
-void Evaluate(string path)
+ConfmanFlags OpenFlags()
 {
     if (flags is null)
     {
@@ -214,8 +222,14 @@ void Evaluate(string path)
         flags.Evaluated += (_, _) => hooked++;
         flags.Changed += (_, _) => Emit("flags_changed");
     }
+    return flags;
+}
+
+void Evaluate(string path)
+{
+    var opened = OpenFlags();
     var results = File.ReadLines(path).Select(line => JsonElement.Parse(line))
-        .Select(test => flags.Evaluate(test.GetProperty("flag").GetString()!,
+        .Select(test => opened.Evaluate(test.GetProperty("flag").GetString()!,
             test.GetProperty("context").Deserialize<Dictionary<string, object?>>()))
         .Select(result => new
         {

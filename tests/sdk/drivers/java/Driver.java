@@ -126,7 +126,7 @@ public final class Driver {
                         .forEach(service(words[1])::reportFailure);
                 OUT.println(event("reported"));
             }
-            case "evaluate" -> evaluate(Path.of(line.split(" ", 2)[1]));
+            case "evaluate", "track" -> useFlags(line);
             case "read" -> {
                 Optional<Config> found = confman.get(words[1]);
                 OUT.println(event("read").put("version", found.map(Config::version).orElse(null))
@@ -208,11 +208,28 @@ public final class Driver {
         OUT.println(event("written"));
     }
 
-    private void evaluate(Path file) throws IOException {
+    private Flags flags() {
         if (flags == null) {
             flags = confman.flags().onEvaluation((result, context) -> hooked++)
                     .onChange(names -> OUT.println(event("flags_changed")));
         }
+        return flags;
+    }
+
+    private void useFlags(String line) throws IOException {
+        String[] words = line.split(" ", 4);
+        if (words[0].equals("evaluate")) {
+            evaluate(Path.of(line.split(" ", 2)[1]));
+        } else if (words.length == 3) {
+            config.track(words[1], Double.parseDouble(words[2]));
+        } else {
+            flags().track(words[1], JSON.readValue(words[3], new TypeReference<>() { }),
+                    Double.parseDouble(words[2]));
+        }
+    }
+
+    private void evaluate(Path file) throws IOException {
+        flags();
         ObjectNode event = event("evaluated");
         ArrayNode results = event.putArray("results");
         for (String line : Files.readAllLines(file)) {

@@ -1,12 +1,16 @@
+import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.JsonNodeFactory;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.openfeature.sdk.Client;
 import dev.openfeature.sdk.FlagEvaluationDetails;
 import dev.openfeature.sdk.ImmutableContext;
+import dev.openfeature.sdk.MutableTrackingEventDetails;
 import dev.openfeature.sdk.OpenFeatureAPI;
 import dev.openfeature.sdk.ProviderEvent;
+import dev.openfeature.sdk.Value;
 import io.confman.Confman;
 import io.confman.openfeature.ConfmanFlags;
+import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.charset.StandardCharsets;
 import java.util.List;
@@ -21,7 +25,15 @@ public final class ProviderDriver {
         return JsonNodeFactory.instance.objectNode().put("event", name);
     }
 
-    public static void main(String[] args) {
+    private static void track(Client flags, String[] words) throws IOException {
+        Object fields = new ObjectMapper().readValue(words[3], Object.class);
+        ImmutableContext user =
+                new ImmutableContext(Value.objectToValue(fields).asStructure().asMap());
+        flags.track(words[1], user, words[2].equals("-") ? new MutableTrackingEventDetails()
+                : new MutableTrackingEventDetails(Double.parseDouble(words[2])));
+    }
+
+    public static void main(String[] args) throws IOException {
         PrintStream out = System.out;
         System.setOut(System.err); // OpenFeature logs there
         OpenFeatureAPI api = OpenFeatureAPI.getInstance();
@@ -37,7 +49,11 @@ public final class ProviderDriver {
                 Scanner input = new Scanner(System.in, StandardCharsets.UTF_8)) {
             Client flags = ConfmanFlags.install(confman);
             while (input.hasNextLine()) {
-                input.nextLine();
+                String[] words = input.nextLine().split(" ", 4);
+                if (words[0].equals("track")) {
+                    track(flags, words);
+                    continue;
+                }
                 FlagEvaluationDetails<Boolean> result = flags.getBooleanDetails("new-checkout",
                         false, new ImmutableContext("user-7"));
                 out.println(event("evaluated").put("status", flags.getProviderState().name())

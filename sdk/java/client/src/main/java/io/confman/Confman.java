@@ -24,6 +24,7 @@ public final class Confman implements AutoCloseable {
     private final Configs configs;
     private final CacheKey cacheKey;
     private final Locks locks;
+    private final OutcomeReporter reporter;
     private final Map<Lookup, CompletableFuture<Service>> services = new ConcurrentHashMap<>();
     private final Deque<Runnable> closers = new ArrayDeque<>();
     private final Set<ConfigFeed> feeds = ConcurrentHashMap.newKeySet();
@@ -49,6 +50,7 @@ public final class Confman implements AutoCloseable {
         configs = new Configs(transport, options, identity);
         cacheKey = CacheKey.of(options);
         locks = new Locks(transport, options, feeds);
+        reporter = new OutcomeReporter(transport, options, identity);
     }
 
     /** Returns the project. That of a key is known once configs or flags have been loaded. */
@@ -83,7 +85,7 @@ public final class Confman implements AutoCloseable {
     public <T> LiveConfig<T> load(String prefix, Class<T> type, Consumer<? super T> listener) {
         ConfigFeed feed = feed(prefix);
         try {
-            return LiveConfig.load(feed, type, listener);
+            return LiveConfig.load(this, feed, type, listener);
         } catch (RuntimeException e) {
             feed.close();
             throw e;
@@ -175,11 +177,30 @@ public final class Confman implements AutoCloseable {
             if (flags == null) {
                 FlagFeed feed = new FlagFeed(transport, options, this::postOfrep);
                 closeLater(feed::close);
-                flags = new Flags(feed, options, feeds); // The error listener may ask for them.
+                // The error listener may ask for them.
+                flags = new Flags(this, feed, options, feeds);
                 feed.start(flags::changed, flags::statusChanged);
                 flagsStarted = true;
             }
             return flags;
+        }
+    }
+
+    /** Counts an outcome without a user, for the rollouts of configs. */
+    public void track(String metric, double value) {
+        track(metric, null, value);
+    }
+
+    /**
+     * Counts an outcome, such as 1 for a failed checkout and 0 for a good one, for the rollouts
+     * that watch the metric. It never waits for a server, and sends only sums. Each error goes to
+     * the error listener once. A closed client counts nothing.
+     *
+     * @param context that of the user's evaluations, or null for no user
+     */
+    public void track(String metric, Map<String, ?> context, double value) {
+        if (!closed) {
+            reporter.outcomes().track(metric, context, value);
         }
     }
 
@@ -381,7 +402,10 @@ public final class Confman implements AutoCloseable {
         }
     }
 
-    /** Announces an orderly shutdown to rollouts, releases locks, deregisters and unsubscribes. */
+    /**
+     * Releases locks, reports the last outcomes, announces an orderly shutdown to rollouts,
+     * deregisters and unsubscribes.
+     */
     @Override
     public void close() {
         List<Runnable> all;
@@ -391,6 +415,7 @@ public final class Confman implements AutoCloseable {
             closers.clear();
         }
         locks.close();
+        reporter.close();
         all.forEach(Runnable::run);
     }
 }

@@ -21,6 +21,7 @@ import java.util.function.Consumer;
 public final class Flags {
     private static final int WARNINGS_MAX = 1000;
 
+    private final Confman client;
     private final FlagFeed feed;
     private final Options options;
     private final Set<ConfigFeed> configFeeds;
@@ -29,7 +30,8 @@ public final class Flags {
     private final List<Consumer<FlagStatus>> statusListeners = new CopyOnWriteArrayList<>();
     private final Set<Object> warned = ConcurrentHashMap.newKeySet();
 
-    Flags(FlagFeed feed, Options options, Set<ConfigFeed> configFeeds) {
+    Flags(Confman client, FlagFeed feed, Options options, Set<ConfigFeed> configFeeds) {
+        this.client = client;
         this.feed = feed;
         this.options = options;
         this.configFeeds = configFeeds;
@@ -128,6 +130,11 @@ public final class Flags {
         return problem != null && !warned.contains(problem)
                 && (warned.size() < WARNINGS_MAX || !(problem instanceof String))
                 && warned.add(problem);
+    }
+
+    /** Counts a user's outcome for rollouts. See {@link Confman#track(String, Map, double)}. */
+    public void track(String metric, Map<String, ?> context, double value) {
+        client.track(metric, context != null ? context : Map.of(), value);
     }
 
     /** Calls a hook with each result and its context, on the thread that evaluates. */

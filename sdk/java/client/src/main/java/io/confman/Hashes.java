@@ -48,7 +48,7 @@ final class Hashes {
         return bytes;
     }
 
-    private static int murmur3(byte[] bytes, int seed) {
+    static int murmur3(byte[] bytes, int seed) {
         int hash = seed;
         int block = 0;
         for (int i = 0; i < bytes.length; i++) {

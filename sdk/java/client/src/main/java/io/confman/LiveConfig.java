@@ -11,16 +11,19 @@ import java.util.function.Supplier;
  * @param <T> the application's type
  */
 public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
+    private final Confman client;
     private final ConfigFeed feed;
     private final List<Consumer<? super T>> listeners = new CopyOnWriteArrayList<>();
     private volatile T current;
 
-    private LiveConfig(ConfigFeed feed) {
+    private LiveConfig(Confman client, ConfigFeed feed) {
+        this.client = client;
         this.feed = feed;
     }
 
-    static <T> LiveConfig<T> load(ConfigFeed feed, Class<T> type, Consumer<? super T> listener) {
-        LiveConfig<T> config = new LiveConfig<>(feed);
+    static <T> LiveConfig<T> load(Confman client, ConfigFeed feed, Class<T> type,
+            Consumer<? super T> listener) {
+        LiveConfig<T> config = new LiveConfig<>(client, feed);
         config.listeners.add(listener);
         View view = feed.open();
         while (config.current == null) {
@@ -78,6 +81,11 @@ public final class LiveConfig<T> implements Supplier<T>, AutoCloseable {
                 }
             }
         }
+    }
+
+    /** Counts an outcome for the rollouts of configs, as the client's {@code track} does. */
+    public void track(String metric, double value) {
+        client.track(metric, value);
     }
 
     /** Ends the updates. {@link #get} keeps returning the last snapshot. */

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.confman.testing.FakeConfman;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -33,6 +34,19 @@ class FakeConfmanTest {
             assertEquals(List.of("shop.on", true), List.of(result.flag(), result.value()));
         }
         assertThrows(ConfmanException.class, () -> new FakeConfman("Shop"));
+    }
+
+    @Test
+    void outcomesAreRecorded() {
+        Map<String, String> user = new HashMap<>(Map.of("targetingKey", "ann"));
+        confman.flags().track("failed", user, 1);
+        user.put("targetingKey", "bob");
+        fake.setConfig("count", 1).client().load(Count.class).track("latency", 12.5);
+        confman.track("latency", 1e16);
+        confman.track("latency", Double.NaN);
+        assertEquals(List.of(new FakeConfman.Outcome("failed", Map.of("targetingKey", "ann"), 1),
+                new FakeConfman.Outcome("latency", Map.of(), 12.5)), fake.tracked());
+        assertEquals(1, fake.errors().size());
     }
 
     @Test

@@ -23,6 +23,9 @@ public final class FakeConfman implements AutoCloseable {
     /** The setters have their own client, so they also work after the application's is closed. */
     private final Confman writer;
 
+    /** A call of {@code track}. The context is a shallow copy, and empty without a user. */
+    public record Outcome(String metric, Map<String, ?> context, double value) { }
+
     /** Without a project, keys and names are taken as they are. */
     public FakeConfman() {
         this(null);
@@ -88,6 +91,11 @@ public final class FakeConfman implements AutoCloseable {
     /** Returns the instances of a service that the client has registered and not closed. */
     public List<Instance> registered(String service) {
         return server.registered(service);
+    }
+
+    /** Returns the outcomes so far, in order. Any name of a metric is accepted. */
+    public List<Outcome> tracked() {
+        return server.tracked();
     }
 
     /** Returns what the client has reported to its error listener, such as refused changes. */

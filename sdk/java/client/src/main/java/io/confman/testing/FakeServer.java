@@ -32,6 +32,7 @@ final class FakeServer implements Backend {
     private final Map<String, JsonNode> registrations = new LinkedHashMap<>();
     private final List<Subscriber> subscribers = new ArrayList<>();
     private final FakeLocks locks = new FakeLocks();
+    private final List<FakeConfman.Outcome> outcomes = new ArrayList<>();
     private long revision = 1;
 
     /** Each message has the whole state, and is sent only if that differs from the last one. */
@@ -44,6 +45,15 @@ final class FakeServer implements Backend {
                     .set("value", JSON.valueToTree(value));
             return value == null ? flags.remove(name) : flags.put(name, flag);
         });
+    }
+
+    @Override
+    public synchronized void track(String metric, Map<String, ?> context, double value) {
+        outcomes.add(new FakeConfman.Outcome(metric, new HashMap<>(context), value));
+    }
+
+    synchronized List<FakeConfman.Outcome> tracked() {
+        return List.copyOf(outcomes);
     }
 
     FakeLocks locks() {

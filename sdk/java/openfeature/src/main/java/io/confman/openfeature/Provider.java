@@ -8,6 +8,7 @@ import dev.openfeature.sdk.Metadata;
 import dev.openfeature.sdk.ProviderEvaluation;
 import dev.openfeature.sdk.ProviderEvent;
 import dev.openfeature.sdk.ProviderEventDetails;
+import dev.openfeature.sdk.TrackingEventDetails;
 import dev.openfeature.sdk.Value;
 import dev.openfeature.sdk.exceptions.ProviderNotReadyError;
 import io.confman.Confman;
@@ -150,6 +151,13 @@ final class Provider extends EventProvider {
     public ProviderEvaluation<Value> getObjectEvaluation(String flag, Value fallback,
             EvaluationContext context) {
         return evaluate(flag, Object.class, Value::objectToValue, fallback, context);
+    }
+
+    /** A missing value is reported like one that is not finite. */
+    @Override
+    public void track(String metric, EvaluationContext context, TrackingEventDetails details) {
+        confman.track(metric, context == null ? Map.of() : context.asObjectMap(), details == null
+                ? Double.NaN : details.getValue().map(Number::doubleValue).orElse(Double.NaN));
     }
 
     private <V, T> ProviderEvaluation<T> evaluate(String flag, Class<V> type,

@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import dev.openfeature.sdk.Client;
 import dev.openfeature.sdk.ErrorCode;
 import dev.openfeature.sdk.ImmutableContext;
+import dev.openfeature.sdk.MutableTrackingEventDetails;
 import dev.openfeature.sdk.OpenFeatureAPI;
 import dev.openfeature.sdk.Value;
 import io.confman.testing.FakeConfman;
@@ -39,6 +40,13 @@ class ProviderTest {
                     client.getBooleanDetails("size", true).getErrorCode());
             assertEquals(ErrorCode.FLAG_NOT_FOUND,
                     client.getStringDetails("typo", "").getErrorCode());
+
+            client.track("latency", new ImmutableContext("ann"),
+                    new MutableTrackingEventDetails(2));
+            client.track("latency", new ImmutableContext("without a value"));
+            assertEquals(
+                    List.of(new FakeConfman.Outcome("latency", Map.of("targetingKey", "ann"), 2)),
+                    fake.tracked());
         } finally {
             OpenFeatureAPI.getInstance().shutdown();
         }
