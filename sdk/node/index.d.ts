@@ -92,6 +92,8 @@ export interface Emitter<Change extends unknown[]> extends EventEmitter {
 export interface Config<T> extends Emitter<[current: Readonly<T>, previous: Readonly<T>]> {
   /** The current snapshot. All of its values belong to one revision. See `strictReads`. */
   readonly current: Readonly<T>;
+  /** Like `Flags.track`, but only rollouts of configs count the outcome. */
+  track(metric: string, value: number): void;
   /** Ends the subscription. `current` keeps the last snapshot. */
   close(): Promise<void>;
 }
@@ -156,6 +158,11 @@ export interface Flags extends EventEmitter {
   value<T extends object>(name: string, defaultValue: T, context?: Context): Readonly<T>;
   /** With `type`, a value of another type is a TYPE_MISMATCH. */
   evaluate(name: string, context?: Context, type?: FlagType): Promise<Evaluation>;
+  /**
+   * Counts an outcome for the rollouts that watch this metric. Pass the context of the evaluation.
+   * It neither waits nor throws: bad input is an `error` event, once.
+   */
+  track(metric: string, context: Context, value: number): void;
   /** Runs within each evaluation. A listener's first failure is reported; the result stays. */
   on(event: "evaluation", listener: (result: Evaluation, context: Context) => unknown): this;
   /** Runs after flags have changed, and the cache file has been written. */

@@ -4,7 +4,7 @@ import type { Client } from "./index";
 /**
  * Returns a provider over `client.flags()`, whose results are those of `Flags.evaluate`. Its
  * initialization fails if there are no flags, and it becomes READY when they arrive. It is STALE
- * while no server keeps them current. Needs @openfeature/server-sdk.
+ * while no server keeps them current. Needs @openfeature/server-sdk, and for `track` its 1.16.
  */
 export function createProvider(client: Client): Provider;
 

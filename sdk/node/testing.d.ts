@@ -1,4 +1,4 @@
-import type { Client, FlagValue, Instance, RegisterOptions, Value } from "./index";
+import type { Client, Context, FlagValue, Instance, RegisterOptions, Value } from "./index";
 
 export type TestInstance = Pick<Instance, "host" | "port"> & Partial<Omit<Instance, "address">>;
 
@@ -6,6 +6,13 @@ export interface TestRegistration extends Omit<RegisterOptions, "background"> {
   service: string;
   host: string;
   port: number;
+}
+
+export interface TestOutcome {
+  metric: string;
+  /** A config's outcome has none. */
+  context?: Context;
+  value: number;
 }
 
 /**
@@ -27,6 +34,8 @@ export interface TestDouble {
   settled(): Promise<void>;
   /** The instances that the client has registered and not closed. */
   readonly registrations: TestRegistration[];
+  /** The outcomes that the client has tracked, in order. */
+  readonly tracked: TestOutcome[];
 }
 
 /**

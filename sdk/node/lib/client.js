@@ -7,6 +7,7 @@ const { ConfmanError, ConflictError, report, wrap } = require("./errors");
 const { Flags } = require("./flags");
 const { Locks } = require("./locks");
 const { invalid, refuseUnknown } = require("./options");
+const { Reporter } = require("./outcomes");
 const { Registration, Service } = require("./services");
 const { Store, checkOptions } = require("./store");
 const { Stream } = require("./stream");
@@ -16,6 +17,7 @@ class Client extends EventEmitter {
   #cluster;
   #store;
   #locks;
+  #reporter;
   /** @type {{flags: Flags, started: Promise<Flags>} | undefined} */
   #flags;
   /** @type {Set<Stream>} */
@@ -30,8 +32,9 @@ class Client extends EventEmitter {
   #allItems = () => [...this.#streams].flatMap((stream) => stream.subscriber.items?.() ?? []);
 
   /** @param {import("./cluster").Cluster} cluster */
-  constructor(cluster) {
+  constructor(cluster, reporter = new Reporter(cluster)) {
     super();
+    this.#reporter = reporter;
     this.#cluster = cluster;
     this.#store = new Store(cluster, (error) => report(error, this));
     this.#locks = new Locks(cluster, this);
@@ -66,7 +69,8 @@ class Client extends EventEmitter {
     if (cluster.settings.cacheKey && cacheFile === undefined) {
       throw invalid("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE");
     }
-    const source = { cluster, cacheFile, prefix: prefix.replace(/([^/])$/, "$1/") };
+    const source =
+      { cluster, cacheFile, prefix: prefix.replace(/([^/])$/, "$1/"), reporter: this.#reporter };
     /** @type {ConstructorParameters<typeof Config>[3]} */
     const subscribe = (s) =>
       this.#subscribe({ ...s, query: () => ({ ...s.query(), ...cluster.environmentQuery() }) });
@@ -111,7 +115,8 @@ class Client extends EventEmitter {
   async flags() {
     this.#checkOpen();
     if (!this.#flags) {
-      const flags = new Flags(this, this.#cluster, (s) => this.#subscribe(s), this.#allItems);
+      const flags =
+        new Flags(this, this.#cluster, (s) => this.#subscribe(s), this.#allItems, this.#reporter);
       this.#flags = { flags, started: Flags.start(flags) };
     }
     return this.#flags.started;
@@ -214,9 +219,10 @@ class Client extends EventEmitter {
   async #close() {
     const flags = this.#flags && Flags.close(this.#flags.flags);
     const locks = this.#locks.close();
+    const outcomes = this.#reporter.close();
     await Promise.all([...this.#streams].map((stream) => stream.close()));
     const results = await Promise.allSettled([...this.#registrations].map((r) => r.close()));
-    await Promise.all([flags, locks]);
+    await Promise.all([flags, locks, outcomes]);
     this.#cluster.close();
     for (const result of results) if (result.status === "rejected") throw result.reason;
   }

@@ -46,10 +46,12 @@ class Config extends EventEmitter {
   #client;
   #stream;
   #allItems;
+  #onError = (/** @type {ConfmanError} */ error) => this.#report(error);
 
   /**
    * @param {EventEmitter} client
-   * @param {{cluster: import("./cluster").Cluster, prefix: string, cacheFile?: string}} source
+   * @param {{cluster: import("./cluster").Cluster, prefix: string, cacheFile?: string,
+   *   reporter: import("./outcomes").Reporter}} source
    *   An empty prefix stands for that of the project.
    * @param {(configs: import("../index").Tree) => T | Promise<T>} validate
    * @param {(subscriber: import("./stream").Subscriber) => Stream} subscribe
@@ -107,6 +109,11 @@ class Config extends EventEmitter {
     if (lostAt === Infinity || performance.now() - lostAt <= timeoutMs) return;
     throw new ConfmanError("unavailable", `the configs of prefix "${this.#prefix}" may be ` +
       `stale: no server has been available for more than ${timeoutMs} ms`);
+  }
+
+  /** @param {string} metric @param {number} value */
+  track(metric, value) {
+    this.#source.reporter.track(metric, undefined, value, this.#onError);
   }
 
   close() {

@@ -6,6 +6,7 @@ const { isDeepStrictEqual } = require("node:util");
 const { readFlagsCache, writeFlagsCache } = require("./cache");
 const { decode } = require("./cluster");
 const { ConfmanError, messageOf, report, statusOf } = require("./errors");
+const { offExit, onExit } = require("./exit");
 const { isPlain } = require("./operands");
 const { Remote, failure, questionOf } = require("./remote");
 const { FlagSet } = require("./rules");
@@ -23,10 +24,6 @@ const NAMES_PER_REPORT_MAX = 5000;
 const SAVE_DELAY_MS = 2000;
 const WARNINGS_MAX = 1000;
 const NO_CONTEXT = Object.freeze({});
-
-/** @type {Set<() => void>} What open clients have left to do when the process runs out of work. */
-const atExit = new Set();
-const runAtExit = () => atExit.forEach((flush) => flush());
 
 class Flags extends EventEmitter {
   /** @type {FlagSet | undefined} */
@@ -61,14 +58,18 @@ class Flags extends EventEmitter {
   #allItems;
   #remote;
   #stream;
+  #reporter;
+  #onError = (/** @type {ConfmanError} */ error) => this.#report(error);
 
   /**
    * @param {EventEmitter} client @param {import("./cluster").Cluster} cluster
    * @param {(subscriber: import("./stream").Subscriber) => import("./stream").Stream} subscribe
    * @param {() => import("./values").Item[]} allItems returns the configs of the client
+   * @param {import("./outcomes").Reporter} reporter
    */
-  constructor(client, cluster, subscribe, allItems) {
+  constructor(client, cluster, subscribe, allItems, reporter) {
     super();
+    this.#reporter = reporter;
     this.#client = client;
     this.#cluster = cluster;
     this.#allItems = allItems;
@@ -110,8 +111,7 @@ class Flags extends EventEmitter {
     // The subscription never keeps the process alive, but the wait for its start must.
     const hold = setInterval(() => {}, COUNTS_INTERVAL_MS);
     flags.#countsTimer = setInterval(() => flags.#sendCounts(), COUNTS_INTERVAL_MS).unref();
-    if (!atExit.size) process.on("beforeExit", runAtExit);
-    atExit.add(flags.#beforeExit);
+    onExit(flags.#beforeExit);
     await flags.#stream.start().finally(() => clearInterval(hold));
     return flags;
   }
@@ -119,8 +119,7 @@ class Flags extends EventEmitter {
   /** @param {Flags} flags */
   static async close(flags) {
     clearInterval(flags.#countsTimer);
-    atExit.delete(flags.#beforeExit);
-    if (!atExit.size) process.off("beforeExit", runAtExit);
+    offExit(flags.#beforeExit);
     const saved = flags.#saveTimer ? flags.#save() : flags.#saving;
     await Promise.all([flags.#stream.close(), saved, flags.#sendCounts()]);
   }
@@ -147,6 +146,11 @@ class Flags extends EventEmitter {
         : this.#recallAndRefresh(question);
     }
     return this.#finish(result, context, type);
+  }
+
+  /** @param {string} metric @param {object} context @param {number} value */
+  track(metric, context, value) {
+    this.#reporter.track(metric, context ?? NO_CONTEXT, value, this.#onError);
   }
 
   /** @param {string} name @param {object | undefined} context @param {string | undefined} type */

@@ -30,7 +30,9 @@ const createProvider = (client) => {
   const eventOf =
     { ready: ProviderEvents.Ready, stale: ProviderEvents.Stale, error: ProviderEvents.Error };
   const ready = client.flags();
-  ready.catch(() => {}); // `initialize` reports it
+  /** @type {import("../index").Flags | undefined} OpenFeature tracks only after `initialize`. */
+  let loaded;
+  ready.then((flags) => (loaded = flags), () => {}); // `initialize` reports a failure
   /** The state that OpenFeature knows. */
   let announced = "ready";
   let isOpen = false;
@@ -76,6 +78,7 @@ const createProvider = (client) => {
     events,
     initialize,
     onClose,
+    track: (metric, context, details) => loaded?.track(metric, context, details?.value ?? NaN),
     resolveBooleanEvaluation: (name, value, context) => evaluate(name, value, context, "boolean"),
     resolveStringEvaluation: (name, value, context) => evaluate(name, value, context, "string"),
     resolveNumberEvaluation: (name, value, context) => evaluate(name, value, context, "number"),

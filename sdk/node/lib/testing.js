@@ -5,6 +5,7 @@ const { setImmediate } = require("node:timers/promises");
 const { Client } = require("./client");
 const { Cluster, replay } = require("./cluster");
 const { invalid, refuseUnknown, resolveOptions } = require("./options");
+const { Reporter } = require("./outcomes");
 const { encodeValue } = require("./store");
 const { MemoryLocks } = require("./testing_locks");
 const { parseJson, stringifyJson } = require("./values");
@@ -203,6 +204,16 @@ class MemoryCluster extends Cluster {
   }
 }
 
+class Recorder extends Reporter {
+  /** @type {import("../testing").TestOutcome[]} */
+  tracked = [];
+
+  /** @type {Reporter["keep"]} */
+  keep(metric, context, value) {
+    this.tracked.push(context ? { metric, context, value } : { metric, value });
+  }
+}
+
 /** @type {typeof import("../testing").createTestDouble} */
 const createTestDouble = (options = {}) => {
   refuseUnknown(options, ["project"]);
@@ -217,8 +228,10 @@ const createTestDouble = (options = {}) => {
     cluster.publish();
     return cluster.settled();
   };
+  const recorder = new Recorder(cluster);
   return {
-    client: new Client(cluster),
+    client: new Client(cluster, recorder),
+    tracked: recorder.tracked,
     async setConfig(key, value) {
       if (!key.startsWith("application/")) key = fullName(key, "/");
       if (value === undefined) cluster.configs.delete(key);

@@ -23,6 +23,9 @@ const flags = await createTestDouble().client.flags();
 export const size: number = flags.value("size", 10, { targetingKey: "ann" });
 // @ts-expect-error: the value has the type of the default
 export const color: number = flags.value("color", "red");
+flags.track("failed", { targetingKey: "ann" }, 1);
+// @ts-expect-error: a config's outcome has no context
+config.track("failed", {}, 1);
 flags.on("evaluation", (result): string => result.reason);
 await client.transact([{ key: "a", value: 1, ifVersion: 0 }, { key: "b", delete: true }]);
 // @ts-expect-error: a change either sets or deletes

@@ -93,9 +93,13 @@ function storeCommands(client) {
   };
 }
 
-function flagCommands(client) {
+function flagCommands(client, config) {
   let [flags, hooked] = [undefined, 0];
   return {
+    async track(metric, value, ...json) {
+      if (json.length) (await client.flags()).track(metric, JSON.parse(json.join(" ")), +value);
+      else config.track(metric, +value);
+    },
     async evaluate(path) {
       flags ??= (await client.flags())
         .on("evaluation", () => hooked++).on("change", () => emit("flags_changed"));
@@ -136,7 +140,7 @@ async function serve(client, config) {
   const commands = {
     ...serviceCommands(client),
     ...storeCommands(client),
-    ...flagCommands(client),
+    ...flagCommands(client, config),
     ...lockCommands(client),
     get: () => emit("current", config.current),
     bench: () => bench(config),

@@ -14,6 +14,11 @@ for (const type of ["READY", "STALE", "ERROR"]) {
 const client = createClient();
 const flags = await setupFlags(client);
 for await (const line of createInterface({ input: process.stdin })) {
+  const [command, metric, amount, ...json] = line.split(" ");
+  if (command === "track") {
+    flags.track(metric, JSON.parse(json.join(" ")), amount === "-" ? {} : { value: +amount });
+    continue;
+  }
   if (line !== "evaluate") throw new Error(`unknown command: ${line}`);
   const { value, errorCode = null } =
     await flags.getBooleanDetails("new-checkout", false, { targetingKey: "user-7" });
