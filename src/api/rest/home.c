@@ -61,7 +61,8 @@ bool rest_sheds_when_degraded(struct rest_call *c)
 
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http)
 {
-    if (c->flag || c->trial || c->route == ROUTE_DIRECTORY || c->route == ROUTE_FLAG_USAGE)
+    if (c->flag || c->trial || c->route == ROUTE_DIRECTORY || c->route == ROUTE_FLAG_USAGE ||
+        c->route == ROUTE_OUTCOMES)
         return c->writes || c->deletes;
     if (c->route == ROUTE_APPLY && c->apply && c->apply->is_local)
         return false;

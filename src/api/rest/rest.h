@@ -67,6 +67,7 @@ struct rest_call {
     struct document_request *document;
     struct enroll_request *enroll;
     struct flag_report *flag_report;
+    struct outcome_report *outcomes;
     struct own_environment_request *own_environment;
     struct issuer *issuer;
     struct target_request *target;

@@ -245,3 +245,10 @@ struct flag_summary flagrule_write_flag(const struct flag_source *source,
     return (struct flag_summary){ t.steps + (double)CONTEXT_STRING_BYTES / STEP_BYTES,
                                   rule->traits & HAS_REMOTE, work };
 }
+
+void flagrule_write_alone(struct span name, const struct flag *flag, struct arena *arena,
+                          struct buf *out)
+{
+    struct shared_translations none = { .arena = arena };
+    flagrule_write_flag(&(struct flag_source){ .name = name, .flag = flag }, &none, arena, out);
+}

@@ -39,6 +39,10 @@ size_t flagrule_count_remote(const struct flagrule_bundle *b);
 struct flagrule_bundle *flagrule_retain(struct flagrule_bundle *b);
 void flagrule_release(struct flagrule_bundle *b); /* `b` may be NULL. */
 
+/* Appends the compiled form of one flag that has no prerequisites and uses no shared rules. */
+void flagrule_write_alone(struct span name, const struct flag *flag, struct arena *arena,
+                          struct buf *out);
+
 /* How far the difference between two bundles has been encoded. It starts as zero. */
 struct flagrule_cursor {
     size_t from, to;

@@ -29,6 +29,9 @@ bool rollout_time_window_is_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
+/* Appends the targeting rule that is true for the users of a flag wave. */
+void rollout_write_wave_rule(const struct rollout_plan *p, const struct rollout_wave *w,
+                             struct buf *out);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
 int64_t rollout_wave_target_fraction_of_users(const struct rollout_wave *w);
 

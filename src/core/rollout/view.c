@@ -239,7 +239,8 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
 
 /* Writes the targeting rule that selects a wave's users. A user without a targeting key cannot be
  * hashed, and matches only waves that have no percentage. */
-static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
+void rollout_write_wave_rule(const struct rollout_plan *p, const struct rollout_wave *w,
+                             struct buf *out)
 {
     long long share = rollout_wave_target_fraction_of_users(w);
     buf_text(out, "{\"and\":[true");
@@ -275,7 +276,7 @@ const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
     buf_text(&rule, "{\"or\":[");
     for (size_t i = 0; i < s->n_waves; i++)
         if (p->waves[i].flags) {
-            wave_rule(p, &p->waves[i], &rule);
+            rollout_write_wave_rule(p, &p->waves[i], &rule);
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");

@@ -13,7 +13,8 @@ struct scheduled_rollout;
 struct subsystem;
 
 extern const struct subsystem rollouts_subsystem;
-void rollout_handle_rest(struct call *call); /* /v1/rollouts */
+void rollout_handle_rest(struct call *call);    /* /v1/rollouts */
+void outcomes_handle_report(struct call *call); /* /v1/outcomes */
 
 /* Prepares the rollout of the due draft c->draft, whose author is in request->author. The first
  * call sets *s, in the arena, and starts to count the clients. Call it again once they are counted;

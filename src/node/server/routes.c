@@ -78,6 +78,7 @@ static const struct rest_handler
     on_timeline    = { .start = timeline_handle_rest },
     on_search      = { .start = search_handle_rest },
     on_rollouts    = { .start = rollout_handle_rest },
+    on_outcomes    = { .start = outcomes_handle_report },
     on_regions     = { .start = regions_handle_rest },
     on_services    = { .start = services_handle_rest },
     on_mesh        = { .start = mesh_handle_rest },

@@ -5,7 +5,7 @@
 #include "base/time.h"
 
 struct report_query {
-    struct flag_report *report;
+    struct span *environment;
     const char **detail;
 };
 
@@ -15,7 +15,7 @@ static enum err take_parameter(void *context, struct span name, struct span valu
     if (!span_is(name, "environment"))
         return http_refuse(q->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; the only one is environment");
-    q->report->environment = value;
+    *q->environment = value;
     return ERR_OK;
 }
 
@@ -42,20 +42,26 @@ static enum err read_counts(struct span text, struct arena *arena, struct flag_r
     return ERR_OK;
 }
 
+enum err flag_read_report_environment(const struct http_request *http, struct arena *arena,
+                                      struct span *out, const char **detail)
+{
+    struct report_query q = { out, detail };
+    struct span header;
+    *out = http_header_find(http, "x-confman-environment", &header) ? arena_copy(arena, header)
+                                                                    : SPAN("default");
+    *detail = "a percent escape in the query is not valid";
+    enum err e = http_query_each(http->query, arena, take_parameter, &q);
+    if (e == ERR_OK && !flag_is_environment_name(*out))
+        e = http_refuse(detail, ERR_BAD_REQUEST, FLAG_ENVIRONMENT_RULE);
+    return e;
+}
+
 enum err rest_parse_flag_usage_request(const struct http_request *http, struct arena *arena,
                                        struct rest_call *c, const char **detail)
 {
-    struct report_query q = { ARENA_NEW(arena, struct flag_report), detail };
-    struct span header;
-    c->flag_report = q.report;
-    q.report->environment = http_header_find(http, "x-confman-environment", &header)
-                                ? arena_copy(arena, header)
-                                : SPAN("default");
-    *detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_parameter, &q);
-    if (e == ERR_OK && !flag_is_environment_name(q.report->environment))
-        e = http_refuse(detail, ERR_BAD_REQUEST, FLAG_ENVIRONMENT_RULE);
-    return e == ERR_OK ? read_counts(http->body, arena, q.report, detail) : e;
+    c->flag_report = ARENA_NEW(arena, struct flag_report);
+    enum err e = flag_read_report_environment(http, arena, &c->flag_report->environment, detail);
+    return e == ERR_OK ? read_counts(http->body, arena, c->flag_report, detail) : e;
 }
 
 void rest_respond_flag_report(size_t counted, struct arena *arena, struct http_answer *out)

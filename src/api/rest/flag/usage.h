@@ -11,6 +11,9 @@ enum { FLAG_REPORT_NAMES_MAX = 20000 };
 #define FLAG_ENVIRONMENT_RULE                                                                      \
     "an environment's name has 1 to 50 bytes, none of them a blank or slash"
 bool flag_is_environment_name(struct span s);
+/* Reads the environment of a report, which is its only query parameter. */
+enum err flag_read_report_environment(const struct http_request *http, struct arena *arena,
+                                      struct span *out, const char **detail) MUST_CHECK;
 
 struct flag_report {
     struct span environment;

@@ -165,6 +165,7 @@ static bool is_paused(const struct regions *r, const struct region_prefix_rule *
 static bool is_published_while_drained(const struct regions *r, struct span key)
 {
     if (span_starts(key, keys_prefix(KEYS_ROLLOUT_SEEN)) ||
+        span_starts(key, keys_prefix(KEYS_OUTCOME)) ||
         span_starts(key, keys_prefix(KEYS_DATABASE_SEEN)))
         return r->drained == REGION_DRAIN_EXCEPT_STATUS;
     return span_starts(key, keys_prefix(KEYS_CATALOG)) ||

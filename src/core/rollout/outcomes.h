@@ -1,0 +1,25 @@
+/* outcomes: what a rollout's metric gates ask clients to count, and where the counts are stored.
+ *
+ *   confman/outcome/R/ID   the tally of region R (core/outcome); R is empty without regions */
+#pragma once
+#include "core/outcome/outcome.h"
+#include "core/rollout/rollout.h"
+
+struct span rollout_outcomes_key(struct span region, int64_t id, struct arena *arena);
+/* Returns the sum of the stored tallies of all regions, also of those that are lost or removed. The
+ * caller closes it. A malformed record is left out. */
+struct outcome_tally *rollout_load_outcomes(const struct kv *kv, int64_t id, struct arena *arena);
+/* Like rollout_load_outcomes, but leaves out the record with the key `except`. */
+struct outcome_tally *rollout_load_other_outcomes(const struct kv *kv, int64_t id,
+                                                  struct span except, struct arena *arena);
+
+/* Describes how the waves of a rollout hash the users of one flag. `mixed` comes from
+ * rollout_build_percentage_split_flag, for any wave but the last. The flags of a rollout have one
+ * control group only if their descriptions are equal. */
+struct span rollout_flag_hash(struct span key, struct span mixed, struct arena *arena);
+/* Returns a flag definition, independent of its name, with three variants: "new" for the users whom
+ * a percentage of the first n_waves waves selects, "control" for an equal share from the other end
+ * of the hash range, and "none" for the rest and for those with the attributes of such a wave. The
+ * result is empty if the share is 0 or above a half. `hash` comes from rollout_flag_hash. */
+struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_waves, struct span hash,
+                                     struct arena *arena);
