@@ -40,7 +40,7 @@ from typing import Any, Iterator
 
 Schema = dict[str, Any]
 
-FILES = "common config flag change push secret access service admin".split()
+FILES = "common config flag change push secret pki access service admin".split()
 JSON, PROBLEM = "application/json", "application/problem+json"
 SCALARS: dict[str, Schema] = {
     "string": {"type": "string"}, "number": {"type": "number"}, "bool": {"type": "boolean"},

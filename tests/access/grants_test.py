@@ -249,7 +249,8 @@ NEEDS = {
         cluster/token/ confirmed/ cubbyhole/ database-seen/ database/ directory/ disabled/
         issuer/ keyring-new/ keyring/ login/ mesh/ca/ mesh/join/ mesh/ring/ mesh/root mount/
         pending/ problem/ resolved/ rollout-seen/ rollout-state/ rollout/ token/
-        transit-count/ vault/ timeline/ notified/ outcome/ target/ setting/""",
+        transit-count/ vault/ timeline/ notified/ outcome/ target/ setting/
+        pki/acme/ pki/ca/ pki/cert/ pki/revoked/ pki/role/ pki/seen/""",
 }
 ALLOWED = {"key": {"narrow", "broad", "root"}, "all": {"broad", "root"}, "root": {"root"}}
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}

@@ -72,6 +72,7 @@ struct rest_call {
     struct issuer *issuer;
     struct target_request *target;
     struct lock_request *lock;
+    struct pki_rest_request *pki;
     struct project_request *project;
     struct region_rest_request *regions;
     struct search_query *search;
@@ -198,6 +199,14 @@ void rest_encode_response(const struct rest_call *call, const struct kv *kv,
 const struct http_answer *rest_convert_to_paged_response(const struct rest_call *call,
                                                          const struct http_answer *a,
                                                          struct arena *arena);
+/* The range of keys that the requested page covers, for a list that has a key in list.def. A route
+ * with a large list first adds the key of every item, in any order. It then encodes only the items
+ * that the window has, and rest_convert_to_paged_response makes the same page of them as of the
+ * whole list. A request without paging parameters gets NULL, which has every key. */
+struct rest_page_window *rest_page_key_range_open(const struct rest_call *call,
+                                                  struct arena *arena);
+void rest_page_key_range_add_key(struct rest_page_window *window, struct span key);
+bool rest_key_is_within_current_page(const struct rest_page_window *window, struct span key);
 
 /* What rest_parse_request refused: with all that is wrong with the body. */
 void rest_refusal(const struct rest_call *call, enum err e, const char *detail, struct arena *arena,

@@ -59,14 +59,6 @@ void rest_build_conditional_txn(struct rest_call *call, struct span key, struct 
 /* Returns how many items a route must list at most: one more than ?page_size=, which shows that
  * another page follows. Returns SIZE_MAX for a request without paging parameters. */
 size_t rest_max_items_to_list_for_page(const struct rest_call *call);
-/* The range of keys that the requested page covers, for a list that has a key in list.def. A route
- * with a large list first adds the key of every item, in any order. It then encodes only the items
- * that the window has, and rest_convert_to_paged_response makes the same page of them as of the
- * whole list. A request without paging parameters gets NULL, which has every key. */
-struct rest_page_window *rest_page_key_range_open(const struct rest_call *call,
-                                                  struct arena *arena);
-void rest_page_key_range_add_key(struct rest_page_window *window, struct span key);
-bool rest_key_is_within_current_page(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
 enum err rest_convert_paging_params(struct http_request *http, struct arena *arena,

@@ -19,6 +19,7 @@ enum vault_engine {
     VAULT_ENGINE_KV2,
     VAULT_ENGINE_TRANSIT,
     VAULT_ENGINE_DATABASE,
+    VAULT_ENGINE_PKI,
     VAULT_ENGINE_TOKEN, /* auth methods, from here on */
     VAULT_ENGINE_APPROLE,
     VAULT_ENGINE_USERPASS,

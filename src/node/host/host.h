@@ -214,6 +214,9 @@ struct states {
     struct notifier *notifier;
     struct database_jobs *database_jobs;
     struct vault_state *vault;
+    struct pki *pki;
+    struct acme *acme;
+    struct served *served;
     struct resolver *resolver;
     struct registry *registry;
     struct health_checks *health;

@@ -26,7 +26,7 @@ static const char stored[] =
     "store-bytes-max quota-backend-bytes request-bytes-max lock-waiters-max range-streams-max "
     "subscribe-rate public-rate rate-limit-streams rate-limit-dns deliveries-max "
     "deliveries-keep-ms vault-leases-max dead-node-timeout-s slow-request-us "
-    "notify-allow ui-url problem-delay "
+    "notify-allow ui-url problem-delay certificates-max "
     "log-level probe-allow dns-answer-limit dns-service-ttl dns-node-ttl dns-only-passing "
     "region-log-bytes region-conflicts-max region-trust region-trust-strict ";
 

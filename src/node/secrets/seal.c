@@ -130,6 +130,11 @@ void secrets_note_regions_in_sync(struct node *n, bool in_sync)
         s->keys_complete_ms = loop_now_ms(n->loop) + KEYS_ARRIVE_MS;
 }
 
+bool secrets_regions_are_in_sync(const struct node *n)
+{
+    return n->state.secrets->keys_complete_ms != 0;
+}
+
 /* A region can have a ciphertext before the key that decrypts it. While it catches up, it copies
  * entries one by one. After a forced move, a key that lost a conflict may exist only in the archive
  * of another region, until that region can replicate it. */

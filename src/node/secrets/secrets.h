@@ -163,6 +163,7 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
  * their writes. Call it on each tick. Once `in_sync` has been true for a while, a missing
  * encryption key is reported as corruption instead of as a key that may still arrive. */
 void secrets_note_regions_in_sync(struct node *n, bool in_sync);
+bool secrets_regions_are_in_sync(const struct node *n); /* as last reported */
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
 bool seal_ensure_root_key(struct call *call, enum err *e);

@@ -1,4 +1,5 @@
 /* The functions that handle each HTTP request on the client listeners. */
+#include "node/acme/acme.h"
 #include "node/server/server_int.h"
 #include "api/eureka/eureka.h"
 #include "api/mcp/mcp.h"
@@ -10,6 +11,7 @@
 #include "node/explain/explain.h"
 #include "node/mesh/mesh.h"
 #include "node/notify/notify.h"
+#include "node/pki/pki.h"
 #include "node/registry/registry.h"
 #include "node/rest/rest.h"
 #include "node/rollout/rollout.h"
@@ -29,6 +31,7 @@ const struct http_api server_http_apis[] = {
       eureka_handle_request,
       { "eureka", .problem = http_build_eureka_error } },
     { mcp_handles_path, call_handle_mcp_request, { "mcp", .problem = mcp_build_error } },
+    { acme_handles_path, acme_handle_request, { "acme", .problem = http_build_error } },
     { rest_handles_path, call_accept_rest, { "rest", .problem = http_build_error } },
     { NULL, NULL, { "rest", .problem = http_build_error } },
 };
@@ -59,6 +62,8 @@ static const struct rest_handler
     on_shares      = { .start = shares_handle_rest },
     on_notify      = { .start = notify_handle_rest },
     on_locks       = { .start = project_locks_handle_rest },
+    on_pki         = { .start = pki_handle_rest },
+    on_acme        = { .start = acme_handle_rest },
     on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },
     on_databases   = { .start = databases_handle_rest },

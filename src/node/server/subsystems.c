@@ -32,6 +32,7 @@
 #include "node/migration/migration.h"
 #include "node/notify/notify.h"
 #include "node/params/slog.h"
+#include "node/pki/pki.h"
 #include "node/provider/provider.h"
 #include "node/public/public.h"
 #include "node/replica/flush.h"
@@ -130,6 +131,7 @@ static const struct subsystem *const subsystems[] = {
     &health_subsystem,
     &identity_subsystem,
     &secrets_subsystem,
+    &pki_subsystem,
     &vault_subsystem,
     &region_subsystem,
     &providers_subsystem,
