@@ -98,7 +98,7 @@ GEN    = $(PROTO:%=$O/gen/wire/protobuf/%_pb)
 OBJ    = $(SRC:%.c=$O/%.o) $(addsuffix .o,$(if $(findstring wire/protobuf,$(SRC)),$(GEN)))
 # What a decoder may need: fuzz targets link nothing that touches the outside world.
 PURE  = $(filter-out $O/src/io/% $O/src/checker/% $O/src/node/% $O/src/cli/% $O/src/agent/% $O/src/libconfman/%,$(OBJ)) \
-        $(filter %/libconfman/decode.o %/libconfman/cache.o,$(OBJ))
+        $(filter %/libconfman/decode.o %/libconfman/cache.o $O/src/io/x509/%,$(OBJ))
 runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 
 all: confman

@@ -3,6 +3,10 @@
 #pragma once
 #include "base/span.h"
 
+/* The comment extension of each certificate that a CA for projects signs on request. It lets the
+ * server refuse such a certificate as proof of who a client or member is. */
+#define CERT_PKI_COMMENT "confman pki"
+
 enum cert_key_type { CERT_KEY_ANY, CERT_KEY_EC, CERT_KEY_RSA, CERT_KEY_ED25519 };
 struct cert_key {
     enum cert_key_type type;

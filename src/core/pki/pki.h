@@ -28,6 +28,7 @@ struct pki_role {
     bool server_flag, client_flag, code_signing_flag, email_protection_flag;
     bool basic_constraints_valid_for_non_ca;
     struct cert_key key;
+    int64_t signature_bits; /* 0 or 256, which both leave the digest to the CA's key */
     struct cert_list key_usage, ext_key_usage;
     int64_t ttl_s, max_ttl_s; /* 0 stands for the mount's */
     int64_t not_before_s;

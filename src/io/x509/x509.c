@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/text.h"
 #include "io/tls/tls.h"
+#include "io/x509/x509_int.h"
 
 enum { TEXT_MAX = 768, SIGNATURE_MAX = 128 };
 
@@ -39,7 +40,7 @@ static X509 *read_certificate(struct span pem)
     return cert;
 }
 
-static EVP_PKEY *read_key(struct span pem)
+EVP_PKEY *x509_load_key(struct span pem)
 {
     BIO *in = reader(pem);
     EVP_PKEY *key = PEM_read_bio_PrivateKey(in, NULL, no_password, NULL);
@@ -47,7 +48,7 @@ static EVP_PKEY *read_key(struct span pem)
     return key;
 }
 
-static struct span finish(BIO *out, bool good, struct arena *arena)
+struct span x509_take_output(BIO *out, bool good, struct arena *arena)
 {
     char *text = NULL;
     long len = good ? BIO_get_mem_data(out, &text) : 0;
@@ -66,12 +67,12 @@ struct span x509_generate_key(struct arena *arena)
     BIO *out = BIO_new(BIO_s_mem());
     CHECK(key && out && PEM_write_bio_PrivateKey(out, key, NULL, NULL, 0, NULL, NULL));
     EVP_PKEY_free(key);
-    return finish(out, true, arena);
+    return x509_take_output(out, true, arena);
 }
 
 struct span x509_create_csr(struct span key, struct arena *arena)
 {
-    EVP_PKEY *own = read_key(key);
+    EVP_PKEY *own = x509_load_key(key);
     X509_REQ *request = X509_REQ_new();
     BIO *out = BIO_new(BIO_s_mem());
     CHECK(request && out);
@@ -80,7 +81,7 @@ struct span x509_create_csr(struct span key, struct arena *arena)
                 PEM_write_bio_X509_REQ(out, request);
     X509_REQ_free(request);
     EVP_PKEY_free(own);
-    return finish(out, good, arena);
+    return x509_take_output(out, good, arena);
 }
 
 static bool set_key_from_request(X509 *cert, struct span pem)
@@ -99,7 +100,7 @@ static bool set_key_from_request(X509 *cert, struct span pem)
 
 /* ---- certificates ---- */
 
-static bool add_extension(X509 *cert, X509 *signer, int nid, const char *value)
+bool x509_add_extension(X509 *cert, X509 *signer, int nid, const char *value)
 {
     X509V3_CTX context = { 0 };
     X509V3_set_ctx(&context, signer, cert, NULL, NULL, 0);
@@ -130,10 +131,10 @@ static bool describe_authority(X509 *cert, X509 *signer, const struct x509_cert_
     return add_subject_entry(cert, NID_organizationName, TLS_MESH_ORGANIZATION) &&
            (!o->region || add_subject_entry(cert, NID_organizationalUnitName, o->region)) &&
            add_subject_entry(cert, NID_commonName, name) &&
-           add_extension(cert, signer, NID_basic_constraints,
-                         root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&
-           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
-           (root || add_extension(cert, signer, NID_name_constraints, constraints));
+           x509_add_extension(cert, signer, NID_basic_constraints,
+                              root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&
+           x509_add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
+           (root || x509_add_extension(cert, signer, NID_name_constraints, constraints));
 }
 
 static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
@@ -141,10 +142,10 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_cert_sp
     char names[TEXT_MAX];
     snprintf(names, sizeof(names), "critical,URI:%s%s%s", o->uri, o->dns ? ",DNS:" : "",
              o->dns ? o->dns : "");
-    return add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
-           add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
-           add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth") &&
-           add_extension(cert, signer, NID_subject_alt_name, names);
+    return x509_add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
+           x509_add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
+           x509_add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth") &&
+           x509_add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
 /* Adds the subject and extensions of the cluster CA. Its path length limit is 1 instead of 0,
@@ -157,8 +158,8 @@ static bool describe_cluster_ca(X509 *cert, X509 *signer, const struct x509_cert
     snprintf(name, sizeof(name), "confman cluster CA %02x%02x%02x%02x", serial[0], serial[1],
              serial[2], serial[3]);
     return add_subject_entry(cert, NID_commonName, name) &&
-           add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:1") &&
-           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign");
+           x509_add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:1") &&
+           x509_add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign");
 }
 
 /* Copies the next host of a comma-separated list. Returns false at the end. */
@@ -200,12 +201,12 @@ static bool describe_member(X509 *cert, X509 *signer, const struct x509_cert_spe
                 X509_add1_ext_i2d(cert, NID_subject_alt_name, names, 0, 0) == 1;
     GENERAL_NAMES_free(names);
     return good && add_subject_entry(cert, NID_commonName, TLS_MEMBER_NAME) &&
-           add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
-           add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
-           add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth");
+           x509_add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
+           x509_add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
+           x509_add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth");
 }
 
-static bool set_version_and_serial(X509 *cert)
+bool x509_set_serial(X509 *cert)
 {
     uint8_t serial[X509_SERIAL_DIGITS / 2];
     CHECK(RAND_bytes(serial, sizeof(serial)) == 1);
@@ -217,11 +218,11 @@ static bool set_version_and_serial(X509 *cert)
 
 /* Sets the certificate's issuer. The authority key identifier is added only if the signer has a key
  * identifier, which a CA supplied by the operator may lack. */
-static bool name_issuer(X509 *cert, X509 *signer)
+bool x509_set_issuer(X509 *cert, X509 *signer)
 {
     return X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
            (signer == cert || !X509_get0_subject_key_id(signer) ||
-            add_extension(cert, signer, NID_authority_key_identifier, "keyid:always"));
+            x509_add_extension(cert, signer, NID_authority_key_identifier, "keyid:always"));
 }
 
 static bool describe(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
@@ -231,11 +232,11 @@ static bool describe(X509 *cert, X509 *signer, const struct x509_cert_spec *o)
         [X509_KIND_SERVICE] = describe_service, [X509_KIND_CLUSTER_CA] = describe_cluster_ca,
         [X509_KIND_MEMBER] = describe_member,
     };
-    return set_version_and_serial(cert) && ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
+    return x509_set_serial(cert) && ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
            ASN1_TIME_set(X509_getm_notAfter(cert), o->until_s) &&
            set_key_from_request(cert, o->request) && kinds[o->kind](cert, signer, o) &&
-           add_extension(cert, signer, NID_subject_key_identifier, "hash") &&
-           name_issuer(cert, signer);
+           x509_add_extension(cert, signer, NID_subject_key_identifier, "hash") &&
+           x509_set_issuer(cert, signer);
 }
 
 struct span x509_issue_cert(const struct x509_cert_spec *order, struct arena *arena)
@@ -243,7 +244,7 @@ struct span x509_issue_cert(const struct x509_cert_spec *order, struct arena *ar
     X509 *cert = X509_new(), *other = read_certificate(order->signer);
     X509 *signer =
         order->kind == X509_KIND_ROOT || order->kind == X509_KIND_CLUSTER_CA ? cert : other;
-    EVP_PKEY *key = read_key(order->signer_key);
+    EVP_PKEY *key = x509_load_key(order->signer_key);
     BIO *out = BIO_new(BIO_s_mem());
     CHECK(cert && out);
     bool good = signer && key && describe(cert, signer, order) &&
@@ -252,13 +253,19 @@ struct span x509_issue_cert(const struct x509_cert_spec *order, struct arena *ar
     X509_free(cert);
     X509_free(other);
     EVP_PKEY_free(key);
-    return finish(out, good, arena);
+    return x509_take_output(out, good, arena);
 }
 
-static int64_t seconds(const ASN1_TIME *time)
+int64_t x509_seconds(const ASN1_TIME *time)
 {
     struct tm t;
     return ASN1_TIME_to_tm(time, &t) == 1 ? timegm(&t) : 0;
+}
+
+bool x509_has_signed(X509 *signer, X509 *cert)
+{
+    return X509_check_issued(signer, cert) == X509_V_OK &&
+           X509_verify(cert, X509_get0_pubkey(signer)) == 1;
 }
 
 static bool signed_by_any(X509 *cert, struct span signers)
@@ -267,15 +274,21 @@ static bool signed_by_any(X509 *cert, struct span signers)
     bool good = false;
     for (X509 *one; !good && (one = PEM_read_bio_X509(in, NULL, no_password, NULL)) != NULL;
          X509_free(one))
-        good = X509_check_issued(one, cert) == X509_V_OK &&
-               X509_verify(cert, X509_get0_pubkey(one)) == 1;
+        good = x509_has_signed(one, cert);
     BIO_free(in);
     return good;
 }
 
-static struct span string_bytes(const ASN1_STRING *s)
+struct span x509_bytes(const ASN1_STRING *s)
 {
     return span_of(ASN1_STRING_get0_data(s), (size_t)ASN1_STRING_length(s));
+}
+
+struct span x509_hex(struct span bytes, struct arena *arena)
+{
+    char *digits = arena_zero(arena, 2 * bytes.len + 1);
+    hex_encode(bytes, digits);
+    return span_of(digits, 2 * bytes.len);
 }
 
 bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena,
@@ -287,14 +300,11 @@ bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena
     if (good) {
         GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
         const GENERAL_NAME *first = sk_GENERAL_NAME_value(names, 0);
-        struct span serial = string_bytes(X509_get0_serialNumber(cert));
-        char *digits = arena_zero(arena, 2 * serial.len + 1);
-        hex_encode(serial, digits);
-        out->serial = span_of(digits, 2 * serial.len);
+        out->serial = x509_hex(x509_bytes(X509_get0_serialNumber(cert)), arena);
         if (first && first->type == GEN_URI)
-            out->uri = arena_copy(arena, string_bytes(first->d.uniformResourceIdentifier));
-        out->from_s = seconds(X509_get0_notBefore(cert));
-        out->until_s = seconds(X509_get0_notAfter(cert));
+            out->uri = arena_copy(arena, x509_bytes(first->d.uniformResourceIdentifier));
+        out->from_s = x509_seconds(X509_get0_notBefore(cert));
+        out->until_s = x509_seconds(X509_get0_notAfter(cert));
         GENERAL_NAMES_free(names);
     }
     X509_free(cert);
@@ -304,7 +314,7 @@ bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena
 
 /* ---- the cluster CA ---- */
 
-static STACK_OF(X509) * read_certificates(struct span pem)
+STACK_OF(X509) * x509_load_certs(struct span pem)
 {
     STACK_OF(X509) *all = sk_X509_new_null();
     BIO *in = reader(pem);
@@ -335,9 +345,7 @@ static struct span fingerprint_of(const X509 *cert, struct arena *arena)
     unsigned len;
     if (!cert || !X509_digest(cert, EVP_sha256(), hash, &len))
         return SPAN_NONE;
-    char *digits = arena_zero(arena, 2 * (size_t)len + 1);
-    hex_encode(span_of(hash, len), digits);
-    return span_of(digits, 2 * (size_t)len);
+    return x509_hex(span_of(hash, len), arena);
 }
 
 struct span x509_fingerprint(struct span chain, struct arena *arena)
@@ -354,7 +362,7 @@ struct span x509_fingerprint(struct span chain, struct arena *arena)
 static struct span select_certs(struct span pem, const struct span *fingerprint,
                                 struct arena *arena)
 {
-    STACK_OF(X509) *all = read_certificates(pem);
+    STACK_OF(X509) *all = x509_load_certs(pem);
     BIO *out = BIO_new(BIO_s_mem());
     bool good = true;
     CHECK(out != NULL);
@@ -362,7 +370,7 @@ static struct span select_certs(struct span pem, const struct span *fingerprint,
         if (!fingerprint || span_equal(fingerprint_of(sk_X509_value(all, i), arena), *fingerprint))
             good = good && PEM_write_bio_X509(out, sk_X509_value(all, i));
     sk_X509_pop_free(all, X509_free);
-    return finish(out, good, arena);
+    return x509_take_output(out, good, arena);
 }
 
 struct span x509_extract_certs(struct span pem, struct arena *arena)
@@ -378,21 +386,21 @@ struct span x509_find_cert(struct span pem, struct span fingerprint, struct aren
 static bool describe_cross(X509 *cert, X509 *ca, X509 *signer)
 {
     int key_id = X509_get_ext_by_NID(ca, NID_subject_key_identifier, -1);
-    return set_version_and_serial(cert) && X509_set_subject_name(cert, X509_get_subject_name(ca)) &&
+    return x509_set_serial(cert) && X509_set_subject_name(cert, X509_get_subject_name(ca)) &&
            X509_set_pubkey(cert, X509_get0_pubkey(ca)) &&
            X509_set1_notBefore(cert, X509_get0_notBefore(signer)) &&
            X509_set1_notAfter(cert, X509_get0_notAfter(ca)) &&
-           add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
-           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
+           x509_add_extension(cert, signer, NID_basic_constraints, "critical,CA:TRUE,pathlen:0") &&
+           x509_add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
            (key_id < 0 || X509_add_ext(cert, X509_get_ext(ca, key_id), -1)) &&
-           name_issuer(cert, signer);
+           x509_set_issuer(cert, signer);
 }
 
 struct span x509_cross_sign(struct span ca, struct span signer, struct span signer_key,
                             struct arena *arena)
 {
     X509 *cert = X509_new(), *subject = read_certificate(ca), *issuer = read_certificate(signer);
-    EVP_PKEY *key = read_key(signer_key);
+    EVP_PKEY *key = x509_load_key(signer_key);
     BIO *out = BIO_new(BIO_s_mem());
     CHECK(cert && out);
     bool good = subject && issuer && key && describe_cross(cert, subject, issuer) &&
@@ -401,12 +409,12 @@ struct span x509_cross_sign(struct span ca, struct span signer, struct span sign
     X509_free(subject);
     X509_free(issuer);
     EVP_PKEY_free(key);
-    return finish(out, good, arena);
+    return x509_take_output(out, good, arena);
 }
 
 bool x509_is_pathlen_zero_intermediate(struct span chain)
 {
-    STACK_OF(X509) *all = read_certificates(chain);
+    STACK_OF(X509) *all = x509_load_certs(chain);
     bool needs = sk_X509_num(all) > 0 && X509_get_pathlen(sk_X509_value(all, 0)) == 0;
     for (int i = 0; needs && i < sk_X509_num(all); i++)
         needs = !(X509_get_extension_flags(sk_X509_value(all, i)) & EXFLAG_SS);
@@ -419,7 +427,7 @@ static int verify_member(struct span certificate, struct span chain, struct span
                          unsigned long flags)
 {
     static const int purposes[] = { X509_PURPOSE_SSL_SERVER, X509_PURPOSE_SSL_CLIENT };
-    STACK_OF(X509) *shown = read_certificates(chain), *anchors = read_certificates(trusted);
+    STACK_OF(X509) *shown = x509_load_certs(chain), *anchors = x509_load_certs(trusted);
     X509 *cert = read_certificate(certificate);
     int error = cert ? X509_V_OK : X509_V_ERR_UNSPECIFIED;
     for (size_t i = 0; !error && i < sizeof(purposes) / sizeof(*purposes); i++) {
@@ -543,14 +551,13 @@ bool x509_narrows_constraints(struct span ca, struct span reissued)
 
 /* ---- revocation lists ---- */
 
-static bool add_revoked(X509_CRL *list, X509 *issuer, const char *digits)
+bool x509_add_revoked(X509_CRL *list, const char *digits, ASN1_TIME *at)
 {
     BIGNUM *number = NULL;
     ASN1_INTEGER *serial = BN_hex2bn(&number, digits) ? BN_to_ASN1_INTEGER(number, NULL) : NULL;
     X509_REVOKED *entry = X509_REVOKED_new();
     bool good = serial && entry && X509_REVOKED_set_serialNumber(entry, serial) &&
-                X509_REVOKED_set_revocationDate(entry, X509_getm_notBefore(issuer)) &&
-                X509_CRL_add0_revoked(list, entry);
+                X509_REVOKED_set_revocationDate(entry, at) && X509_CRL_add0_revoked(list, entry);
     if (!good)
         X509_REVOKED_free(entry);
     ASN1_INTEGER_free(serial);
@@ -564,7 +571,7 @@ struct span x509_create_crl(struct span issuer, struct span key, const struct sp
                             size_t n, int64_t number, struct arena *arena)
 {
     X509 *signer = read_certificate(issuer);
-    EVP_PKEY *own = read_key(key);
+    EVP_PKEY *own = x509_load_key(key);
     X509_CRL *list = X509_CRL_new();
     ASN1_INTEGER *count = ASN1_INTEGER_new();
     BIO *out = BIO_new(BIO_s_mem());
@@ -576,21 +583,21 @@ struct span x509_create_crl(struct span issuer, struct span key, const struct sp
                 ASN1_INTEGER_set_int64(count, number) &&
                 X509_CRL_add1_ext_i2d(list, NID_crl_number, count, 0, 0) == 1;
     for (size_t i = 0; good && i < n; i++)
-        good = add_revoked(list, signer, arena_text(arena, serials[i]));
+        good = x509_add_revoked(list, arena_text(arena, serials[i]), X509_getm_notBefore(signer));
     good = good && X509_CRL_sort(list) && X509_CRL_sign(list, own, EVP_sha256()) > 0 &&
            PEM_write_bio_X509_CRL(out, list);
     ASN1_INTEGER_free(count);
     X509_CRL_free(list);
     X509_free(signer);
     EVP_PKEY_free(own);
-    return finish(out, good, arena);
+    return x509_take_output(out, good, arena);
 }
 
 /* ---- signatures ---- */
 
 struct span x509_sign(struct span key, struct span data, struct arena *arena)
 {
-    EVP_PKEY *own = read_key(key);
+    EVP_PKEY *own = x509_load_key(key);
     EVP_MD_CTX *context = EVP_MD_CTX_new();
     size_t len = SIGNATURE_MAX;
     uint8_t *out = arena_alloc(arena, len);
