@@ -13,6 +13,11 @@ struct decision {
 
 /* ---- which names a role permits; the names are well formed ---- */
 
+static bool is_wildcard(struct span host)
+{
+    return span_starts(host, SPAN("*."));
+}
+
 static bool is_below(struct span host, struct span domain)
 {
     return host.len > domain.len && host.data[host.len - domain.len - 1] == '.' &&
@@ -26,28 +31,33 @@ static bool matches(struct decision *d, struct span pattern, struct span name)
 
 static bool is_local(const struct pki_role *r, struct span host, struct span local)
 {
-    return span_equal(host, local) || (r->allow_subdomains && is_below(host, local));
+    return span_equal(span_from(host, is_wildcard(host) ? 2 : 0), local) ||
+           (r->allow_subdomains && is_below(host, local));
 }
 
 /* `name` is a host, an e-mail address or free text. As in Vault, the case of letters is ignored
- * only for a bare domain. */
+ * except for localhost and for a subdomain other than "*". */
 static bool permits_domain(struct decision *d, struct span name)
 {
     const struct pki_role *r = d->role;
     struct span host = name;
     if (span_contains(name, SPAN("@")))
         span_cut(&host, '@');
-    if (span_starts(host, SPAN("*.")) && !r->allow_wildcard_certificates)
+    if (is_wildcard(host) && !r->allow_wildcard_certificates)
         return false;
     if (r->allow_any_name || (r->allow_localhost && (is_local(r, host, SPAN("localhost")) ||
                                                      is_local(r, host, SPAN("localdomain")))))
         return true;
-    struct span lower = ascii_lower_copy(host, d->arena);
+    struct span whole = ascii_lower_copy(name, d->arena);
     for (size_t i = 0; i < r->allowed_domains.n; i++) {
-        struct span domain = r->allowed_domains.items[i];
-        if ((r->allow_bare_domains && span_equal(lower, ascii_lower_copy(domain, d->arena))) ||
-            (r->allow_subdomains && is_below(host, domain)) ||
-            (r->allow_glob_domains && span_contains(domain, SPAN("*")) && matches(d, domain, name)))
+        struct span domain = r->allowed_domains.items[i],
+                    lower = ascii_lower_copy(domain, d->arena);
+        bool is_bare =
+            span_equal(whole, lower) || span_equal(span_from(whole, name.len - host.len), lower);
+        bool is_sub = is_below(host, domain) ||
+                      (is_wildcard(whole) && span_equal(span_from(whole, 2), lower));
+        if ((r->allow_bare_domains && is_bare) || (r->allow_subdomains && is_sub) ||
+            (r->allow_glob_domains && span_contains(lower, SPAN("*")) && matches(d, lower, whole)))
             return true;
     }
     return false;
@@ -76,12 +86,12 @@ static const char *refuse_name(struct decision *d, const char *noun, struct span
     const char *text = pki_quote(name, d->arena);
     if (!r->project.len)
         return arena_format(d->arena, "%s %s not allowed by this role", noun, text);
-    bool is_wildcard = span_starts(name, SPAN("*.")) && !r->allow_wildcard_certificates;
+    bool needs_option = is_wildcard(name) && !r->allow_wildcard_certificates;
     return arena_format(d->arena,
                         "the %s %s is not allowed for project %.*s in %.*s; ask root to allow it "
                         "with `confman pki allow%s`",
                         noun, text, SPAN_ARG(r->project), SPAN_ARG(r->environment),
-                        is_wildcard ? " --wildcards" : "");
+                        needs_option ? " --wildcards" : "");
 }
 
 /* Returns the name as a certificate has it, or nothing if it is malformed. */
@@ -134,12 +144,11 @@ static const char *take_common_name(struct decision *d, struct span name, bool a
         return take_name(d, CERT_IP, name, add);
     if (r->enforce_hostnames || !pki_is_free_text(name))
         return take_name(d, CERT_DNS, name, add);
-    if (name.len > PKI_HOST_BYTES_MAX || !utf8_valid(name) || ascii_has_control_char(name) ||
-        span_contains(name, SPAN("*")))
+    if (!pki_is_common_name(name))
         return arena_format(d->arena,
-                            "the common name %s is malformed; use at most %d bytes, without \"*\" "
-                            "or control characters",
-                            pki_quote(name, d->arena), PKI_HOST_BYTES_MAX);
+                            "the common name %s is malformed; use shorter text, without \"*\", "
+                            "control characters or empty parts between dots",
+                            pki_quote(name, d->arena));
     return permits_domain(d, name) ? NULL : refuse_name(d, "common name", name);
 }
 
@@ -165,6 +174,16 @@ static const char *find_dropped_name(struct decision *d, const struct cert_names
     return NULL;
 }
 
+/* A CSR with a malformed name is refused even if the role does not use its names. */
+static const char *find_malformed_name(struct decision *d, const struct cert_names *csr)
+{
+    for (enum cert_name_type t = 0; t < CERT_NAME_TYPES; t++)
+        for (size_t i = 0; i < csr->of[t].n; i++)
+            if (!canonical(t, csr->of[t].items[i], d->arena).len)
+                return take_name(d, t, csr->of[t].items[i], false);
+    return NULL;
+}
+
 static size_t count_names(const struct cert_names *names)
 {
     return names->of[CERT_DNS].n + names->of[CERT_EMAIL].n + names->of[CERT_IP].n +
@@ -179,7 +198,8 @@ static const char *decide_names(struct decision *d, const struct pki_request *q)
                              ? q->csr->common_name
                              : q->names.common_name;
     if (count_names(asked) > PKI_NAMES_MAX)
-        return arena_format(d->arena, "a certificate has at most %d alternative names; ask for two",
+        return arena_format(d->arena,
+                            "a certificate has at most %d alternative names; ask for fewer",
                             PKI_NAMES_MAX);
     if (!count_names(asked) && !common.len)
         return "the request has no name; ask for at least one";
@@ -192,7 +212,9 @@ static const char *decide_names(struct decision *d, const struct pki_request *q)
             struct span name = asked->of[t].items[i];
             why = take_name(d, from_csr ? t : sort_name(t, name), name, true);
         }
-    return !why && from_csr ? find_dropped_name(d, &q->names) : why;
+    if (why || !q->csr)
+        return why;
+    return from_csr ? find_dropped_name(d, &q->names) : find_malformed_name(d, q->csr);
 }
 
 /* ---- the key and the lifetime ---- */
@@ -247,7 +269,7 @@ static const char *decide_lifetime(const struct pki_role *r, const struct pki_re
                             "for a shorter lifetime, or have root replace the CA",
                             say_duration(ttl, arena),
                             say_duration(q->issuer_until_s - q->now_s, arena));
-    out->from_s = q->now_s - r->not_before_s;
+    out->from_s = q->now_s - (r->not_before_s ? r->not_before_s : PKI_BACKDATE_S);
     out->until_s = q->now_s + ttl;
     return NULL;
 }

@@ -1,11 +1,14 @@
 /* The syntax of the names in a certificate. It is narrower than the standards, so that all clients
  * read a name in the way that it was checked. */
 #include <arpa/inet.h>
+#include <strings.h>
 #include "base/text.h"
 #include "base/url.h"
 #include "core/pki/pki_int.h"
+#include "wire/text/text.h"
 
-enum { LABEL_BYTES_MAX = 63, MAILBOX_BYTES_MAX = 64, QUOTED_BYTES_MAX = 260 };
+enum { LABEL_BYTES_MAX = 63, WIDE_LABEL_BYTES_MAX = 40 };
+enum { MAILBOX_BYTES_MAX = 64, QUOTED_BYTES_MAX = 260 };
 
 static bool is_alphanumeric_or(uint8_t c, const char *others)
 {
@@ -22,6 +25,35 @@ static bool is_word(struct span text, size_t max, const char *others)
     return text.len && text.len <= max;
 }
 
+/* True unless the label starts with "xn--" and the rest is not Punycode (RFC 3492 6.1 and 6.2).
+ * Only the code points are computed, because their order cannot be wrong. */
+static bool is_decodable(struct span label)
+{
+    if (label.len < 4 || strncasecmp((const char *)label.data, "xn--", 4) != 0)
+        return true;
+    const uint8_t *at = label.data + 4, *end = label.data + label.len;
+    const uint8_t *hyphen = memrchr(at, '-', label.len - 4);
+    int64_t count = hyphen ? hyphen - at : 0, code = 0x80, i = 0, bias = 72, damp = 700;
+    for (at += count ? count + 1 : 0; at < end; i++, damp = 2) {
+        int64_t delta = 0, k = 36;
+        for (int64_t weight = 1, digit = 0, t = 0; digit >= t; weight *= 36 - t, k += 36) {
+            if (at == end || !is_alphanumeric_or(*at, "") || weight > INT32_MAX)
+                return false;
+            digit = *at <= '9' ? *at - '0' + 26 : ascii_lower(*at) - 'a';
+            at++;
+            delta += digit * weight;
+            t = k <= bias ? 1 : k >= bias + 26 ? 26 : k - bias;
+        }
+        code += (i + delta) / ++count;
+        i = (i + delta) % count;
+        delta = delta / damp + delta / damp / count;
+        for (k = 0; delta > 455; k += 36)
+            delta /= 35;
+        bias = k + 36 * delta / (delta + 38);
+    }
+    return code <= 0x10ffff && (code < 0xd800 || code > 0xdfff);
+}
+
 static bool is_plain_host(struct span name)
 {
     if (!name.len || name.data[name.len - 1] == '.')
@@ -29,7 +61,7 @@ static bool is_plain_host(struct span name)
     while (name.len) {
         struct span label = span_cut(&name, '.');
         if (!is_word(label, LABEL_BYTES_MAX, "-") || label.data[0] == '-' ||
-            label.data[label.len - 1] == '-')
+            label.data[label.len - 1] == '-' || !is_decodable(label))
             return false;
     }
     return true;
@@ -90,6 +122,20 @@ bool pki_is_free_text(struct span name)
         if (name.data[i] < 0x80 && !is_alphanumeric_or(name.data[i], "-.*"))
             return true;
     return false;
+}
+
+/* Vault encodes each part between dots as a label, which lengthens one that is not ASCII. */
+bool pki_is_common_name(struct span name)
+{
+    bool good = name.len <= PKI_HOST_BYTES_MAX && utf8_valid(name) &&
+                !ascii_has_control_char(name) && !span_contains(name, SPAN("*")) &&
+                !span_contains(name, SPAN("xn--"));
+    while (good && name.len) {
+        struct span part = span_cut(&name, '.');
+        good = part.len &&
+               part.len <= (text_has_multibyte_utf8(part) ? WIDE_LABEL_BYTES_MAX : LABEL_BYTES_MAX);
+    }
+    return good;
 }
 
 const char *pki_quote(struct span text, struct arena *arena)

@@ -2,7 +2,7 @@
 #pragma once
 #include "core/pki/pki.h"
 
-enum { PKI_HOST_BYTES_MAX = 253, PKI_TEXT_BYTES_MAX = 1024 };
+enum { PKI_HOST_BYTES_MAX = 253, PKI_TEXT_BYTES_MAX = 1024, PKI_BACKDATE_S = 30 };
 
 /* ---- name.c: the syntax of names ---- */
 
@@ -15,6 +15,8 @@ bool pki_is_uri(struct span name);
 struct span pki_canonical_ip(struct span text, struct arena *arena);
 /* True if the name has an ASCII character that no client would take as part of a host's name. */
 bool pki_is_free_text(struct span name);
+/* True if free text can be a common name. */
+bool pki_is_common_name(struct span name);
 /* Returns the start of a user's text for a message, with escapes for unprintable bytes. */
 const char *pki_quote(struct span text, struct arena *arena);
 

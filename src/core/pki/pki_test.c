@@ -150,6 +150,9 @@ CASE(pki_grant_permits_exactly_its_names)
                      "a_b.shop.svc ü.shop.svc a@b.shop.svc *",
                      "malformed"));
     EXPECT(says(ask(CERT_DNS, SPAN("bank.com\0.shop.svc")), "\"bank.com\\x00.shop.svc\" is mal"));
+    EXPECT(
+        each_says(CERT_DNS, "xn--bcher-kva.shop.svc xn--ihqwcrb4cv8a8dqg056pqjye.shop.svc", NULL));
+    EXPECT(each_says(CERT_DNS, "xn--bcher-kv.shop.svc xn--99999a.shop.svc", "malformed"));
     EXPECT(each_says(CERT_EMAIL, "a@shop.example.com a@b.shop.svc", "not allowed"));
     EXPECT(each_says(CERT_IP, "10.1.2.3 ::ffff:10.0.0.1", NULL));
     EXPECT(each_says(CERT_IP, "11.0.0.1 127.0.0.1 ::1", "not allowed"));

@@ -6,7 +6,6 @@
 #include "core/pki/pki_int.h"
 #include "core/policy/policy.h"
 
-enum { BACKDATE_S = 30 };
 enum type { FLAG, SECONDS, NUMBER, LIST, TEXT };
 
 /* The role as it is read. Its key can be judged only when both of these fields are known. */
@@ -268,7 +267,7 @@ struct pki_role pki_default_role(void)
                               .server_flag = true,
                               .client_flag = true,
                               .key_usage = { usages, 3 },
-                              .not_before_s = BACKDATE_S };
+                              .not_before_s = PKI_BACKDATE_S };
 }
 
 const char *pki_check_role(const struct pki_role *r, struct arena *arena)

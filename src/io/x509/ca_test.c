@@ -132,6 +132,8 @@ CASE(x509_every_kind_of_key_signs_and_is_signed)
         struct x509_csr csr;
         struct x509_issued leaf;
         struct x509_facts f;
+        struct x509_ca ca;
+        EXPECT(!x509_import_ca(root.chain, root.key, NOW, &arena, &ca));
         EXPECT(!x509_read_csr(x509_make_csr(key.private_key, &p, &arena), &arena, &csr));
         EXPECT(csr.key.type == kinds[i].type && csr.key.bits == kinds[i].bits);
         EXPECT(span_equal(csr.public_key, key.public_key));
@@ -231,6 +233,14 @@ CASE(x509_csr_with_a_weak_key_or_odd_names_is_refused)
     EXPECT(says(read_foreign(x509_load_key(rsa), EVP_md5(), san, "DNS:a"), "use SHA-256"));
     EXPECT(says(read_foreign(x509_load_key(rsa), sha, san, "DNS:a,otherName:1.2.3;UTF8:x"),
                 "unsupported name"));
+    EVP_PKEY *small = NULL;
+    EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, "RSA", NULL);
+    unsigned three = 3;
+    OSSL_PARAM exponent[] = { OSSL_PARAM_uint("e", &three), OSSL_PARAM_END };
+    CHECK(EVP_PKEY_keygen_init(context) == 1 && EVP_PKEY_CTX_set_params(context, exponent) == 1 &&
+          EVP_PKEY_keygen(context, &small) == 1);
+    EVP_PKEY_CTX_free(context);
+    EXPECT(says(read_foreign(small, sha, san, "DNS:a"), "unsafe exponent"));
     EXPECT(!read_foreign(x509_load_key(rsa), sha, NID_basic_constraints, "CA:TRUE"));
 }
 

@@ -1,4 +1,4 @@
-/* Makes, encodes and judges keys. EC keys use OpenSSL's EC_KEY, because in version 3.0 its
+/* Makes, encodes and judges keys. New EC keys use OpenSSL's EC_KEY, because in version 3.0 its
  * successor takes many times longer to encode a key than to make it. */
 #define OPENSSL_SUPPRESS_DEPRECATED
 #include "base/check.h"
@@ -7,9 +7,16 @@
 
 enum { RSA_BITS_MIN = 2048, RSA_MADE_BITS_MAX = 4096, RSA_BITS_MAX = 8192 };
 
-static const struct curve {
+/* Setting up a curve costs as much as a signature, so keys copy one that is set up once. */
+static struct curve {
     int bits, nid;
-} curves[] = { { 256, NID_X9_62_prime256v1 }, { 384, NID_secp384r1 }, { 521, NID_secp521r1 } };
+    EC_GROUP *group;
+    EVP_PKEY *parameters;
+} curves[] = {
+    { .bits = 256, .nid = NID_X9_62_prime256v1 },
+    { .bits = 384, .nid = NID_secp384r1 },
+    { .bits = 521, .nid = NID_secp521r1 },
+};
 
 // clang-format off
 ASN1_SEQUENCE(x509_spki) = {
@@ -17,25 +24,49 @@ ASN1_SEQUENCE(x509_spki) = {
     ASN1_SIMPLE(x509_spki, bits, ASN1_BIT_STRING),
 } ASN1_SEQUENCE_END(x509_spki)
 
-/* Returns the curve that has this size or this identifier, or NULL. */
-static const struct curve *find_curve(int bits, int nid)
+static void set_up_curves(void)
 // clang-format on
 {
+    for (struct curve *c = curves; c < curves + sizeof(curves) / sizeof(*curves); c++) {
+        EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, "EC", NULL);
+        CHECK(context && EVP_PKEY_paramgen_init(context) == 1 &&
+              EVP_PKEY_CTX_set_group_name(context, OBJ_nid2sn(c->nid)) == 1 &&
+              EVP_PKEY_paramgen(context, &c->parameters) == 1);
+        CHECK((c->group = EC_GROUP_new_by_curve_name(c->nid)) != NULL);
+        EVP_PKEY_CTX_free(context);
+    }
+}
+
+/* Returns the curve that has this size or this identifier, or NULL. */
+static const struct curve *find_curve(int bits, int nid)
+{
+    static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
+    CHECK(CRYPTO_THREAD_run_once(&once, set_up_curves));
     for (size_t i = 0; i < sizeof(curves) / sizeof(*curves); i++)
         if (curves[i].bits == bits || curves[i].nid == nid)
             return &curves[i];
     return NULL;
 }
 
-/* Makes a new key, unless `point` is a public one. */
-static EVP_PKEY *new_ec_key(const struct curve *curve, const struct span *point)
+static EVP_PKEY *make_ec_key(const struct curve *curve)
 {
-    EC_KEY *ec = curve ? EC_KEY_new_by_curve_name(curve->nid) : NULL;
-    EVP_PKEY *key = NULL;
-    if (ec && (point ? EC_KEY_oct2key(ec, point->data, point->len, NULL) : EC_KEY_generate_key(ec)))
-        CHECK((key = EVP_PKEY_new()) != NULL && EVP_PKEY_set1_EC_KEY(key, ec));
-    EC_KEY_free(ec);
+    if (!curve)
+        return NULL;
+    EC_KEY *ec = EC_KEY_new();
+    EVP_PKEY *key = EVP_PKEY_new();
+    CHECK(ec && key && EC_KEY_set_group(ec, curve->group) && EC_KEY_generate_key(ec) &&
+          EVP_PKEY_assign_EC_KEY(key, ec));
     return key;
+}
+
+/* OpenSSL refuses a point that is not on the curve. */
+static EVP_PKEY *open_ec_key(const struct curve *curve, struct span point)
+{
+    EVP_PKEY *key = curve ? EVP_PKEY_dup(curve->parameters) : NULL;
+    if (key && EVP_PKEY_set1_encoded_public_key(key, point.data, point.len) == 1)
+        return key;
+    EVP_PKEY_free(key);
+    return NULL;
 }
 
 EVP_PKEY *x509_open_public_key(const x509_spki *spki)
@@ -53,7 +84,7 @@ EVP_PKEY *x509_open_public_key(const x509_spki *spki)
     /* Clients need only support named curves and uncompressed points (RFC 5480 2.1.1 and 2.2). */
     if (type == NID_X9_62_id_ecPublicKey && form == V_ASN1_OBJECT &&
         bits.data[0] == POINT_CONVERSION_UNCOMPRESSED)
-        return new_ec_key(find_curve(0, OBJ_obj2nid(parameter->value.object)), &bits);
+        return open_ec_key(find_curve(0, OBJ_obj2nid(parameter->value.object)), bits);
     return NULL;
 }
 
@@ -144,7 +175,7 @@ const char *x509_make_key(struct cert_key kind, bool traditional, struct arena *
     if (kind.type == CERT_KEY_ED25519)
         key = EVP_PKEY_Q_keygen(NULL, NULL, "ED25519");
     else if (kind.type != CERT_KEY_RSA)
-        key = new_ec_key(kind.type && kind.bits ? find_curve(kind.bits, 0) : curves, NULL);
+        key = make_ec_key(find_curve(kind.type && kind.bits ? kind.bits : 256, 0));
     else if (rsa_bits >= RSA_BITS_MIN && rsa_bits <= RSA_MADE_BITS_MAX)
         key = EVP_PKEY_Q_keygen(NULL, NULL, "RSA", (size_t)rsa_bits);
     if (!key)
