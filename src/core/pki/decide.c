@@ -66,8 +66,11 @@ static bool permits_domain(struct decision *d, struct span name)
 static bool permits(struct decision *d, enum cert_name_type type, struct span name)
 {
     const struct pki_role *r = d->role;
+    if (type == CERT_EMAIL && r->project.len) /* a grant's domains do not include their mailboxes */
+        return span_list_contains(r->allowed_domains.items, r->allowed_domains.n,
+                                  ascii_lower_copy(name, d->arena));
     if (type == CERT_DNS || type == CERT_EMAIL)
-        return !(type == CERT_EMAIL && r->project.len) && permits_domain(d, name);
+        return permits_domain(d, name);
     if (type == CERT_IP && (!r->allow_ip_sans || !r->allowed_ip_ranges.n))
         return r->allow_ip_sans;
     struct cert_list list = type == CERT_IP ? r->allowed_ip_ranges : r->allowed_uri_sans;

@@ -29,7 +29,7 @@ const char *pki_check_grant(const struct pki_role *r, struct arena *arena)
         if (pki_canonical_ip(name, arena).len)
             return arena_format(arena, "%s is an IP address; list it among the IP ranges",
                                 pki_quote(name, arena));
-        if (i < hosts.n ? !pki_is_host(name) : !is_uri_pattern(name))
+        if (i < hosts.n ? !pki_is_host(name) && !pki_is_email(name) : !is_uri_pattern(name))
             return arena_format(arena,
                                 "%s is not a name for a grant; use shop.example.com, "
                                 "*.example.com or a URI, in ASCII and without a final dot",

@@ -49,7 +49,7 @@ void pki_role_write(const struct pki_role *role, struct jsonw *w);
 /* A grant permits the listed names and nothing else, with any key that is strong enough. */
 struct pki_grant {
     struct span project, environment;
-    struct cert_list names;   /* "a.example.com", "*.example.com" (all below it), or a URI */
+    struct cert_list names;   /* hosts, "*.example.com" (all below it), URIs, e-mail addresses */
     struct cert_list ips;     /* addresses and CIDR ranges */
     bool wildcards;           /* "*.example.com" also permits wildcard certificates */
     int64_t ttl_s, max_ttl_s; /* 0 stands for the default */

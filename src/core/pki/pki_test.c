@@ -160,7 +160,8 @@ CASE(pki_grant_permits_exactly_its_names)
     EXPECT(each_says(CERT_URI, "spiffe://x/shop/a", NULL));
     EXPECT(each_says(CERT_URI, "spiffe://x/shopping spiffe://y/shop/a", "not allowed"));
     EXPECT(each_says(CERT_URI, "spiffe://x/shop/../a spiffe://x/shop/%2e%2e/a", "malformed"));
-    EXPECT(!grant("a.com *.shop.svc", "", true));
+    EXPECT(!grant("a.com *.shop.svc jo@a.com", "", true));
+    EXPECT(each_says(CERT_EMAIL, "jo@a.com", NULL) && each_says(CERT_EMAIL, "al@a.com", "allowed"));
     EXPECT(each_says(CERT_DNS, "*.shop.svc", NULL) && each_says(CERT_DNS, "*.a.com", "allowed"));
     EXPECT(each_says(CERT_IP, "10.0.0.1", "not allowed"));
     EXPECT(says(grant("*", "", false), "not a name") && says(grant("", "", false), "at least"));
