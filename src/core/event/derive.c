@@ -7,6 +7,7 @@
 #include "core/flagset/flagset.h"
 #include "core/flagset/segment.h"
 #include "core/journal/journal.h"
+#include "core/project/ca_grant.h"
 #include "core/project/share.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -80,6 +81,13 @@ static void name_account(struct event *e)
     e->project = project_of_key_account(e->object);
 }
 
+static void name_ca_role(struct event *e)
+{
+    struct span role = e->object;
+    span_cut(&role, '/');
+    e->project = project_split_grant_name(span_cut(&role, '/'), &e->environment);
+}
+
 /* ---- objects whose writes say more than created, changed or deleted ---- */
 
 static struct events derive_flag(const struct event_write *w)
@@ -138,6 +146,29 @@ static struct events derive_share(const struct event_write *w)
     return out;
 }
 
+/* A key has the CA's storage name, which can differ from its name. No role may read these keys. */
+static struct events derive_pki(const struct event_write *w)
+{
+    struct event e = w->base;
+    struct span rest = w->rest, ca = span_cut(&rest, '/');
+    const struct kv_version *path =
+        kv_get(w->kv, ARENA_JOIN(w->arena, SPAN("confman/vault/store/"), ca),
+               w->now->mod_revision - w->now->tombstone);
+    ca = path ? kv_value(path) : ca;
+    e.object = w->rest;
+    name_ca_role(&e);
+    e.keys.n = 0;
+    e.object = rest.len ? span_cut(&rest, '/') : ca;
+    if (!span_equal(e.object, ca))
+        e.details = ARENA_JOIN(w->arena, SPAN("CA "), ca);
+    if (!rest.len)
+        return event_list_of_one(e, w->arena);
+    e.kind = EVENT_CERTIFICATE_REVOKED;
+    e.object = rest;
+    return w->now->tombstone || w->before ? (struct events){ NULL, 0 }
+                                          : event_list_of_one(e, w->arena);
+}
+
 /* ---- the sources ---- */
 
 #define NO_OBJECT EVENT_KINDS
@@ -165,6 +196,9 @@ static const struct source {
     { KEYS_MAINTENANCE, EVENT_MAINTENANCE_CREATED, NULL, NULL },
     { KEYS_SETTING, EVENT_SETTING_SET, NULL, derive_setting },
     { KEYS_TARGET, EVENT_TARGET_CREATED, name_in_project, derive_target },
+    { KEYS_PKI_CA, EVENT_CA_CREATED, NULL, derive_pki },
+    { KEYS_PKI_ROLE, EVENT_CA_ROLE_CREATED, name_ca_role, derive_pki },
+    { KEYS_PKI_REVOKED, NO_OBJECT, NULL, derive_pki },
     { KEYS_SHARE, NO_OBJECT, NULL, derive_share },
     { KEYS_DRAFT, NO_OBJECT, NULL, event_derive_draft },
     { KEYS_ROLLOUT_STATE, NO_OBJECT, NULL, event_derive_rollout },

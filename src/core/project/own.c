@@ -5,6 +5,7 @@
 #include "core/account/account.h"
 #include "core/keys/keys.h"
 #include "core/lock/lock.h"
+#include "core/project/ca_grant.h"
 #include "core/project/plan.h"
 
 #define REFUSE(out, e, ...) ((out)->detail = arena_format(arena, __VA_ARGS__), (e))
@@ -364,6 +365,7 @@ enum err own_environment_plan_remove(const struct kv *kv, const struct auth *aut
     out->txn = (struct kv_txn){
         .compares = compares, .n_compares = n_watched + 1, .success = ops, .n_success = n
     };
+    project_end_grants(kv, e->project, NULL, e->short_name, &out->txn, arena);
     return ERR_OK;
 }
 

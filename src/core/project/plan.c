@@ -5,6 +5,7 @@
 #include "core/account/account.h"
 #include "core/keys/keys.h"
 #include "core/mount/mount.h"
+#include "core/project/ca_grant.h"
 #include "core/project/own.h"
 #include "core/project/review.h"
 #include "core/project/share.h"
@@ -312,6 +313,7 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
     add_namespace(&b, p->name);
     out->new_environments = add_environments(&b, p);
     out->txn = finish(&b);
+    project_end_grants(kv, p->name, p, SPAN_NONE, &out->txn, arena);
     return ERR_OK;
 }
 
@@ -336,5 +338,6 @@ enum err project_plan_delete(const struct kv *kv, const struct auth *auth, struc
     if (!out->detail)
         out->detail = project_find_own_conflict(kv, name, NULL, arena);
     shares_end_all(kv, name, &out->txn, arena);
+    project_end_grants(kv, name, NULL, SPAN_NONE, &out->txn, arena);
     return out->detail ? ERR_PROJECT_CONFLICT : ERR_OK;
 }

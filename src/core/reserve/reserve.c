@@ -414,6 +414,7 @@ static const struct rule {
     { KEYS_MESH_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MESH_ISSUER, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
+    { KEYS_PKI_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_SETTING, always, RESERVE_EMERGENCY, true }, /* Root can always raise a limit. */
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
@@ -707,6 +708,7 @@ static bool might_be_emergency_write(const struct kv *kv, struct span key, struc
     case KEYS_MESH_ROOT:
     case KEYS_MESH_CA:
     case KEYS_MESH_REVOKED:
+    case KEYS_PKI_REVOKED:
     case KEYS_CLUSTER_CA:
         return true;
     case KEYS_DATABASE:

@@ -19,6 +19,7 @@ static const unsigned char protocols[] = { 2, 'h', '2', 8, 'h', 't', 't', 'p', '
 struct rules {
     STACK_OF(X509_CRL) * revoked;
     char *cn, *hostname; /* comma-separated; NULL: any */
+    bool refuses_pki;
 };
 
 static bool given(const char *text)
@@ -150,6 +151,15 @@ static bool any(const char *list, X509 *cert,
     }
 }
 
+static bool has_pki_mark(X509 *cert)
+{
+    ASN1_IA5STRING *comment = X509_get_ext_d2i(cert, NID_netscape_comment, NULL, NULL);
+    bool is_marked =
+        comment && span_is(span_of(comment->data, (size_t)comment->length), TLS_PKI_MARK);
+    ASN1_IA5STRING_free(comment);
+    return is_marked;
+}
+
 /* For each certificate of the chain, the peer's own at depth 0. */
 static int verify(int good, X509_STORE_CTX *store)
 {
@@ -161,6 +171,8 @@ static int verify(int good, X509_STORE_CTX *store)
     int error = X509_V_OK;
     if (is_revoked(r, cert))
         error = X509_V_ERR_CERT_REVOKED;
+    else if (r->refuses_pki && has_pki_mark(cert))
+        error = X509_V_ERR_CERT_REJECTED;
     else if (X509_STORE_CTX_get_error_depth(store) == 0 &&
              ((r->cn && !any(r->cn, cert, has_cn)) ||
               (r->hostname && !any(r->hostname, cert, is_for))))
@@ -196,6 +208,7 @@ static enum err set_rules(SSL_CTX *ctx, const struct tls_options *o, char *why)
     r->revoked = sk_X509_CRL_new_null();
     r->cn = copy_of(o->allowed_cn);
     r->hostname = copy_of(o->allowed_hostname);
+    r->refuses_pki = o->refuses_pki;
     CHECK(r->revoked != NULL && SSL_CTX_set_ex_data(ctx, rules_index(), r) == 1);
     if (r->cn && r->hostname) {
         snprintf(why, TLS_WHY_MAX, "allowed common names and allowed host names: give one list");
@@ -376,7 +389,7 @@ static SSL_CTX *new_context(const struct tls_options *o)
 
 SSL_CTX *tls_new_mutual_context(bool client)
 {
-    struct tls_options o = { .client = client };
+    struct tls_options o = { .client = client, .refuses_pki = true };
     char why[TLS_WHY_MAX];
     SSL_CTX *ctx = new_context(&o);
     CHECK(set_versions(ctx, &o, why) == ERR_OK && set_rules(ctx, &o, why) == ERR_OK);

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "core/catalog/catalog.h"
 #include "core/event/event.h"
+#include "core/project/ca_grant.h"
 #include "node/call/pipeline.h"
 
 #define PICK(table, i) ((size_t)(i) < sizeof(table) / sizeof(*(table)) ? (table)[i] : NULL)
@@ -24,6 +25,7 @@ enum naming {
     IN_ENVIRONMENT, /* ENVIRONMENT/NAME, where NAME may belong to a project */
     IN_PROJECT,     /* NAME, which may belong to a project */
     IN_NAMESPACE,   /* NAMESPACE/PATH, where the namespace may be a project */
+    IN_CA,          /* CA/ROLE or CA/ROLE/SERIAL, where the role may be a project's grant */
 };
 
 static const struct kind {
@@ -48,6 +50,10 @@ static const struct kind {
     { "user", KEYS_DISABLED, PLAIN },
     { "issuer", KEYS_ISSUER, PLAIN },
     { "setting", KEYS_SETTING, PLAIN },
+    { "ca", KEYS_PKI_CA, PLAIN },
+    { "ca_role", KEYS_PKI_ROLE, IN_CA },
+    { "certificate", KEYS_PKI_CERT, IN_CA },
+    { "revocation", KEYS_PKI_REVOKED, IN_CA },
 };
 
 /* Keeps in *all the value that all objects have in common, or nothing. */
@@ -116,7 +122,9 @@ void action_add_key(struct action *a, struct span key, struct span value, bool d
         return;
     }
     struct span path = name;
-    if (k->naming != PLAIN)
+    if (k->naming == IN_CA && span_cut(&path, '/').len)
+        project = project_split_grant_name(span_cut(&path, '/'), &environment);
+    else if (k->naming != PLAIN)
         project = k->naming == IN_NAMESPACE ? span_cut(&path, '/') : project_name_of(name);
     if (k->naming == IN_NAMESPACE && project_exists(a->kv, project))
         environment = span_cut(&path, '/');

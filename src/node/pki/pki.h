@@ -153,7 +153,7 @@ enum err pki_save_ca(struct pki_work *w, const struct pki_ca *ca) MUST_CHECK;
 /* A role with a project must have the name of its grant. To remove a role, delete its key. */
 enum err pki_save_role(struct pki_work *w, struct span name,
                        const struct pki_role *role) MUST_CHECK;
-/* Deletes the keys and roles of a mount that is being disabled. Its records follow by themselves,
- * and pki_has_records is true until they have. */
-void pki_delete_ca_data(struct txn *t, struct span store);
+/* Once this key is deleted, the CA's records follow by themselves, and pki_has_records is true
+ * until they have. */
+struct span pki_ca_key(struct span store, struct arena *arena);
 bool pki_has_records(const struct kv *kv, struct span store, struct arena *arena);

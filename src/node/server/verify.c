@@ -21,6 +21,7 @@
 #include "node/notify/notify.h"
 #include "node/offline/offline.h"
 #include "node/params/slog.h"
+#include "node/pki/pki.h"
 #include "node/secrets/secrets.h"
 #include "node/server/server_int.h"
 #include "wire/json/json.h"
@@ -36,6 +37,7 @@ static const struct {
               { "transit_keys", secrets_verify_transit_keys },
               { "mesh_ca_keys", mesh_verify_ca_keys_can_be_decrypted },
               { "cluster_ca_keys", enroll_verify_ca_key_can_be_decrypted },
+              { "pki_ca_keys", pki_verify_ca_keys },
               { "database_logins", database_verify_passwords },
               { "notification_urls", notify_verify_urls } };
 

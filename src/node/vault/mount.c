@@ -16,6 +16,7 @@
 #include "base/text.h"
 #include "core/keys/keys.h"
 #include "core/project/project.h"
+#include "node/pki/pki.h"
 #include "node/vault/vault_int.h"
 
 enum {
@@ -40,6 +41,7 @@ static const struct kind {
     { "cubbyhole", VAULT_ENGINE_CUBBYHOLE, "cubbyhole", "per-token private secret storage", true },
     { "transit", VAULT_ENGINE_TRANSIT, "transit", "", false },
     { "database", VAULT_ENGINE_DATABASE, "", "", false },
+    { "pki", VAULT_ENGINE_PKI, "", "", false },
     { "token", VAULT_ENGINE_TOKEN, "auth/token", "token based credentials", true },
     { "approle", VAULT_ENGINE_APPROLE, "auth/approle", "", false },
     { "userpass", VAULT_ENGINE_USERPASS, "auth/userpass", "", false },
@@ -171,6 +173,8 @@ const char *vault_mount_store_key_prefix(struct vault_work *w, const struct vaul
     if (m->engine == VAULT_ENGINE_TRANSIT)
         return strcmp(m->store, "transit") ? VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store)
                                            : SECRET_TRANSIT;
+    if (m->engine == VAULT_ENGINE_PKI)
+        return arena_text(w->arena, pki_role_key(span_text(m->store), SPAN_NONE, w->arena));
     if (m->engine == VAULT_ENGINE_APPROLE && strcmp(m->store, "auth:approle") == 0)
         return BEARER_ROLES;
     return VAULT_TEXT(w, VAULT_RECORDS "data/%s/role/", m->store);
@@ -511,7 +515,8 @@ static bool store_is_taken(struct vault_work *w, const char *path, const char *s
         displaced = displaced || x->state == MOUNT_DISPLACED;
         live = live || x->state == MOUNT_LIVE;
     }
-    return (displaced && !live) || built_in_is_hidden(w, path, store);
+    return (displaced && !live) || built_in_is_hidden(w, path, store) ||
+           pki_has_records(w->node->machine.kv, span_text(store), w->arena);
 }
 
 static const char *new_store(struct vault_work *w, const char *path, const char *uuid)
@@ -571,6 +576,8 @@ static bool enable(struct vault_work *w, const char *path)
     if (!apply_tuning(w, record, tuning))
         return false;
     from_record(w, path, record, &m);
+    if (m.engine == VAULT_ENGINE_PKI && !machine_supports(&w->node->machine, FEATURE_0_5))
+        return vault_check_err(w, ERR_LEVEL);
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     /* Delete any credentials left under this storage name, so that the new auth method does not
@@ -714,6 +721,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
 
 static bool empty_mount(struct vault_work *w, const struct vault_mount *m)
 {
+    if (m->engine == VAULT_ENGINE_PKI) /* Its roles go as any mount's do. */
+        txn_delete(w->txn, pki_ca_key(span_text(m->store), w->arena), SPAN_NONE);
     if (m->engine != VAULT_ENGINE_DATABASE)
         return true;
     if (!w->by_policy)

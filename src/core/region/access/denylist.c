@@ -14,7 +14,8 @@
 bool region_is_denylist_key(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_REVOKED)) ||
-           span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
+           span_starts(key, keys_prefix(KEYS_MESH_REVOKED)) ||
+           span_starts(key, keys_prefix(KEYS_PKI_REVOKED));
 }
 
 bool denylist_is_stricter(struct span losing_value, struct span current, int64_t now_ms)
@@ -75,5 +76,6 @@ void denylist_resend(struct region_state *s)
     if (!s->features.denylists)
         return;
     rereplicate_list(s, KEYS_MESH_REVOKED);
+    rereplicate_list(s, KEYS_PKI_REVOKED);
     rereplicate_list(s, KEYS_REVOKED);
 }

@@ -279,7 +279,8 @@ bool region_key_can_hold_access_grants(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
-           row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET;
+           row == KEYS_APPROLE || row == KEYS_POLICY || row == KEYS_VAULT || row == KEYS_SECRET ||
+           row == KEYS_PKI_ROLE;
 }
 
 bool region_key_is_user_role_or_account(uint8_t space, struct span key)
@@ -536,7 +537,8 @@ bool region_restore_may_unrevoke(const struct region_conflict *c)
     if (c->lost.deleted || row < 0)
         return false;
     if (region_key_is_user_role_or_account(c->space, c->key) || row == KEYS_POLICY ||
-        span_is(c->why, "revoked") || span_starts(c->key, SPAN("confman/vault/data/")) ||
+        row == KEYS_PKI_ROLE || span_is(c->why, "revoked") ||
+        span_starts(c->key, SPAN("confman/vault/data/")) ||
         span_starts(c->key, SPAN(SECRET_TRANSIT "~auth:")))
         return true;
     bool of_mount = row == KEYS_MOUNT || row == KEYS_VAULT;

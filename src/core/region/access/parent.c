@@ -25,6 +25,8 @@ static const struct place {
     { MOUNT_RECORDS, IN_RECORD, NULL },
     { "confman/vault/accessor/", IN_VALUE, NULL },
     { DATA, IN_KEY, NULL },
+    { "confman/pki/ca/", IN_KEY, NULL },
+    { "confman/pki/role/", IN_KEY, NULL },
     { KEYS_SECRET_IDS, IN_KEY, NULL },
     { "confman/approle/", BUILT_IN, BUILT_IN_APPROLE },
     { SECRET_ROOT, IN_KEY, NULL },
