@@ -15,6 +15,7 @@ import dns.rcode
 import grpc
 import pytest
 
+from lib import routes
 from lib.agent import Agent
 from lib.clock import fake_clock
 from lib.databases import Postgres
@@ -241,6 +242,17 @@ class ServicesTest(OpenCase):
         says("Success")
         self.change(probe_allow=None)
         says("probe-allow")
+
+    @follows("certificates-max")
+    def test_a_grant_gets_fewer_certificates(self) -> None:
+        self.node = self.enterContext(sealed_node())
+        self.root = self.node.rest
+        for method, path, body in (routes.PROJECT, routes.CA, routes.GRANT):
+            self.root.must(method, path.format(n=1), body)
+        issue_one = "POST", routes.CERTIFICATE[1], dict(csr=routes.CSR)
+        self.root.expect(201, *issue_one)
+        self.change(certificates_max=1)
+        self.root.expect(409, *issue_one)
 
     @pytest.mark.check
     @follows("problem-delay")

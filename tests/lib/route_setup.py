@@ -91,7 +91,8 @@ REFUSAL_FORMATS.update(etcd="", grpc="", flagd="", xds="")  # gRPC clients use t
 def placeholders_in(result):
     """The values that the answer to one of a row's `first` requests gives to placeholders."""
     result = result if isinstance(result, dict) else {}
-    fields = ("id", "id"), ("id", "ID"), ("held", "key"), ("lease", "ID"), ("leader", "leader")
+    fields = (("id", "id"), ("id", "ID"), ("id", "serial"), ("held", "key"),
+              ("lease", "ID"), ("leader", "leader"))
     return dict({word: result[field] for word, field in fields if field in result},
                 token=(result.get("auth") or {}).get("client_token"))
 

@@ -71,6 +71,10 @@ ISSUER = ("PUT", "/v1/issuers/k8s", dict(url="k8s", keys=json.dumps(dict(keys=[d
     kty="OKP", crv="Ed25519", x="11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo")]))))
 LOCK, TURN = "/v1/locks/l{n}%s?project=store&" + E, dict(id="0123456789abcdef")
 ACQUIRE = ("POST", LOCK % ":acquire", dict(TURN, ttl_ms=86400000, value="v{n}"))
+CA = ("PUT", "/v1/pki/ca{n}", {})
+GRANT = ("POST", CA[1] + "/grants", dict(project="store", environment="prod", names=["*.shop.svc"]))
+CSR = json.loads(table("src/api/rest/spec/pki.api", r'{"csr": (".*")}')[0])
+CERTIFICATE = ("POST", "/v1/certificates?project=store&" + E, dict(csr=CSR, ca="ca{n}"))
 ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
@@ -269,6 +273,19 @@ REST = [
     *of_rest("ISSUERS", "GET HEAD", "/v1/issuers", None, KNOWN),
     *of_rest("ISSUER", "PUT", *ISSUER[1:], ROOT_ONLY),
     *of_rest("ISSUER", "DELETE", ISSUER[1], None, ROOT_ONLY, ISSUER),
+    *of_rest("CAS", "GET HEAD", "/v1/pki", None, KNOWN),
+    *of_rest("CA", *CA, ROOT_ONLY),
+    *of_rest("CA", "GET HEAD", CA[1], None, KNOWN, CA),     # The others are told of no such CA.
+    *of_rest("CA", "DELETE", CA[1], None, ROOT_ONLY, CA),
+    *of_rest("CA_GRANTS", *GRANT, ROOT_ONLY, PROJECT, CA),
+    *of_rest("CA_GRANTS", "DELETE", GRANT[1] + "?project=store&" + E, None, ROOT_ONLY, PROJECT, CA,
+             GRANT),
+    *of_rest("CA_TRUST", "GET HEAD", CA[1] + "/trust", None, ANY, CA),
+    *of_rest("CA_CRL", "GET HEAD", CA[1] + "/crl", None, ANY, CA),
+    *of_rest("CERTIFICATES", "GET HEAD", "/v1/certificates", None, KNOWN),
+    *of_rest("CERTIFICATES", *CERTIFICATE, ROOT_ONLY, PROJECT, CA, GRANT),
+    *of_rest("CERTIFICATE_REVOKE", "POST", "/v1/certificates/{id}/revoke", None, ROOT_ONLY, PROJECT,
+             CA, GRANT, CERTIFICATE),
     *of_rest("NOTIFICATIONS", "GET HEAD", "/v1/notifications?project=store", None, ROOT_ONLY,
              PROJECT),
     # No target comes into being, so that nothing is sent anywhere.
@@ -850,7 +867,7 @@ NOT_RATE_LIMITED = Selection(
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
     rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS "
-         "ISSUERS LOCKS",
+         "ISSUERS LOCKS CAS? CA_(TRUST|CRL) CERTIFICATES",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS "

@@ -31,7 +31,7 @@ REGIONAL = Selection(
     rest="KEY SINK REGIONS?(_ACTION)? CONFLICT CLUSTER_(CHANGE|FINALIZE|JOIN) JOIN_TOKENS? "
          "QUOTA.* SETTINGS NOTIFICATION_TEST "
          "LOG(IN|OUT).* REGISTER HEARTBEAT DEREGISTER MAINTENANCE SEAL_ACTION "
-         "MESH_(ADMIT|CERTIFICATE) SNAPSHOT_UPLOAD LOCK(_.*)?",
+         "MESH_(ADMIT|CERTIFICATE) SNAPSHOT_UPLOAD LOCK(_.*)? CERTIFICATE.*",
     etcd="/kv/compaction .*/lease/.* /cluster/.* /maintenance/.* /lock/.* /election/.* "
          "/auth/(enable|disable|authenticate)",
     vault="INIT (UN)?SEAL AUDIT REKEY .*WRAP CUBBYHOLE .*_LOGIN OIDC_(URL|CALLBACK) .*_TIDY "
