@@ -192,7 +192,7 @@ class IssueTest(Case):
         self.app.post("certificates/%s/revoke" % serial)
 
         def events(client: RestClient) -> list[tuple[str, str]]:
-            return [(e["kind"], e["action"]) for e in client.get("timeline?limit=1000")["items"]
+            return [(e["kind"], e["action"]) for e in client.get("timeline?limit=100")["items"]
                     if self.name in (e.get("object"), e.get("details", "")[3:])]
         self.assertEqual(events(self.root),
                          [("certificate", "revoked"), ("ca role", "created"), ("ca", "created")])
@@ -295,7 +295,8 @@ class CaTest(Case):
                 self.assertIn("revoked", self.openssl.verify(revoked, kept["trust"], crl))
                 self.assertEqual(self.openssl.verify(kept, kept["trust"], crl), "OK")
             self.issue(copy.rest.using(token=self.shop.tokens["prod"]))
-            copy.rest.using(token=copy.rest.login("root")).post("seal/rotate", {})
+            root = copy.rest.using(token=copy.rest.login("root"))
+            root.put("secrets/written", dict(data=dict(a="b")))     # It takes up the new key file.
             copy.stop()
 
     def test_removing_a_ca_needs_force_and_leaves_nothing(self) -> None:
@@ -377,7 +378,7 @@ class SeparationTest(Case):
                                                                      secure := free_port()),
                       "--cert-file", theirs, "--key-file", theirs, "--trusted-ca-file", trusted,
                       "--client-cert-auth", "--peer-cert-file", theirs, "--peer-key-file", theirs,
-                      "--peer-trusted-ca-file", trusted, "--listen-peer-urls", peer,
+                      "--peer-trusted-ca-file", trusted, "--listen-peers", peer,
                       "--initial-advertise-peer-urls", peer]
         node.start()
         for port in (secure, node.peer_port):

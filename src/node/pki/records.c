@@ -319,6 +319,6 @@ void pki_remove_expired(struct node *n)
     buf_reset(at);
     if (!page.over)
         buf_span(at, page.next);
-    else if (page.n && replica_is_home_region_leader(n))
+    else if (replica_is_home_region_leader(n))
         remove_unused_issuers(n);
 }

@@ -286,7 +286,7 @@ static struct cert_list get_list(struct pki_call *c, const char *name)
 static enum err name_grant(struct pki_call *c, struct span *out)
 {
     *out = pki_grant_name(c->node->machine.kv, c->project, c->environment, c->arena);
-    return c->project.len && c->environment.len
+    return c->project.len && !project_name_error(c->project) && c->environment.len
                ? ERR_OK
                : FAIL(c, ERR_BAD_REQUEST,
                       "certificates belong to a project's environment; name the project and the "
@@ -356,17 +356,14 @@ static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const s
         if ((named.len && !span_equal(named, w->ca->name)) ||
             !kv_get(c->node->machine.kv, pki_role_key(w->ca->store, o->role, w->txn->arena), 0))
             continue;
-        if (with_grant && !chosen) {
-            const struct pki_ca *next = w->ca;
-            w->ca = with_grant;
-            chosen = pki_check_order(w, o, csr, &role, &profile) == ERR_OK ? w->ca : NULL;
-            w->ca = next;
-        }
-        if (chosen && pki_check_order(w, o, csr, &role, &profile) == ERR_OK)
+        with_grant = w->ca;
+        if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK)
+            continue;
+        if (chosen)
             return FAIL(c, ERR_BAD_REQUEST,
                         "the CAs %.*s and %.*s both permit these names; choose one with ca or --ca",
                         SPAN_ARG(chosen->name), SPAN_ARG(w->ca->name));
-        with_grant = w->ca;
+        chosen = w->ca;
     }
     w->ca = chosen ? chosen : with_grant;
     if (w->ca)
@@ -534,6 +531,8 @@ static void run(struct call_request *request)
     if (c->json)
         http_finish_json_response(c->json, c->answer.status, c->arena, &c->answer);
     struct request write = txn_to_request(&t, true);
+    if (e == ERR_OK && request->writes && !c->work.waits && !t.n_ops)
+        call_audit_no_op_write(request);
     if (e != ERR_OK)
         call_refuse(request, e);
     else if (!c->work.waits && t.n_ops)
