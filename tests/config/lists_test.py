@@ -32,7 +32,8 @@ LISTS = dict(
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
              ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens",
              DATABASES="databases", ROTATIONS="rotations", BATCHES="batches", ISSUERS="issuers",
-             LOCKS="locks", NOTIFICATIONS="notifications", CAS="pki", CERTIFICATES="certificates")
+             LOCKS="locks", NOTIFICATIONS="notifications", CAS="pki",
+             CERTIFICATES="certificates")
 SECONDS = 60
 LIST = "/v1/config?environment=prod&prefix=shop/&resolve=true"
 MANY = 1100

@@ -35,6 +35,9 @@ def requests():
     yield "POST", "projects/store/keys", dict(role="ci")
     yield "PUT", "projects/ledger", dict(environments=["prod"])
     yield "PUT", "config/store/currency?environment=prod", dict(value="EUR")
+    yield "PUT", "pki/internal", {}
+    yield "POST", "pki/internal/grants", dict(project="store", environment="prod",
+                                              names=["*.shop.svc"])
     yield "POST", "mesh/init", {}
     for i, name in enumerate(NAMES, 1):
         yield "PUT", "environments/" + name, {}

@@ -179,7 +179,8 @@ class IssueTest(Case):
         serial, before = self.issue()["serial"], self.root.get("pki")
         csr = self.openssl.request(self.host)[0]
         for client, method, path, body in (
-                (self.root, "PUT", "pki/dry", {}), (self.root, "PUT", self.path, dict(replace=True)),
+                (self.root, "PUT", "pki/dry", {}),
+                (self.root, "PUT", self.path, dict(replace=True)),
                 (self.root, "DELETE", self.path + "?force=true", None),
                 (self.app, "POST", "certificates", dict(csr=csr)),
                 (self.app, "POST", "certificates/%s/revoke" % serial, None)):
@@ -191,12 +192,14 @@ class IssueTest(Case):
         serial = self.issue()["serial"]
         self.app.post("certificates/%s/revoke" % serial)
 
-        def events(client: RestClient) -> list[tuple[str, str]]:
-            return [(e["kind"], e["action"]) for e in client.get("timeline?limit=100")["items"]
-                    if self.name in (e.get("object"), e.get("details", "")[3:])]
+        def events(client: RestClient, query: str = "") -> list[tuple[str, str]]:
+            return [(e["kind"], e["action"]) for item in client.get("timeline" + query)["items"]
+                    for e in item["changes"]
+                    if self.name in (e.get("name"), e.get("about", "")[3:])]
         self.assertEqual(events(self.root),
                          [("certificate", "revoked"), ("ca role", "created"), ("ca", "created")])
         self.assertEqual(events(self.shop.rest["viewer"]), events(self.root)[:2])
+        self.assertEqual(events(self.root, "?project=shop"), events(self.root)[:2])
         self.assertEqual(events(self.billing.rest["owner"]), [])
         owner = self.shop.rest["owner"]
         wait_until(lambda: len([r for r in owner.get("audit?project=shop&limit=1000")["items"]
@@ -278,7 +281,7 @@ class CaTest(Case):
         revoked, kept, before = self.issue(), self.issue(), self.pem("crl")
         colons = ":".join(revoked["serial"][i:i + 2] for i in range(0, len(revoked["serial"]), 2))
         self.assertIn("revoked_at", self.app.post("certificates/%s/revoke" % colons.upper()))
-        self.assertGreater(self.openssl.crl_number(self.pem("crl")), self.openssl.crl_number(before))
+        self.assertGreater(*map(self.openssl.crl_number, (self.pem("crl"), before)))
         backup = backups.save(self.node, "backup", "--user", "root:pw")
         self.assertRegex(backups.confman("snapshot", "verify", backup, "--seal-key-file",
                                          self.node.key_file), "pki_ca_keys +[1-9]")
@@ -286,8 +289,8 @@ class CaTest(Case):
         self.addCleanup(copy.close)
         backups.confman("snapshot", "restore", backup, "--data-dir", copy.data)
         new_key = make_key(copy.folder)
-        for keys in ([self.node.key_file], [new_key, "--seal-key-file-previous", self.node.key_file],
-                     [new_key]):
+        old_key = self.node.key_file
+        for keys in ([old_key], [new_key, "--seal-key-file-previous", old_key], [new_key]):
             copy.args = ["--seal-key-file", *keys]
             copy.start()
             for node in (self.node, copy):
@@ -370,7 +373,8 @@ class SeparationTest(Case):
         self.allow(names=["root", "localhost"], ips=["127.0.0.1"])
         csr, key = self.openssl.request("root", "DNS:localhost", "IP:127.0.0.1")
         ours = self.openssl.file(self.app.post("certificates", dict(csr=csr))["certificate"] + key)
-        theirs, trusted = map(self.openssl.file, (self.openssl.sign(csr, company) + key, company[0]))
+        theirs = self.openssl.file(self.openssl.sign(csr, company) + key)
+        trusted = self.openssl.file(company[0])
         node = Node(args=["--seal-key-file", self.node.key_file])
         self.addCleanup(node.close)
         peer = "https://127.0.0.1:%d" % node.peer_port
@@ -379,15 +383,15 @@ class SeparationTest(Case):
                       "--cert-file", theirs, "--key-file", theirs, "--trusted-ca-file", trusted,
                       "--client-cert-auth", "--peer-cert-file", theirs, "--peer-key-file", theirs,
                       "--peer-trusted-ca-file", trusted, "--listen-peers", peer,
-                      "--initial-advertise-peer-urls", peer]
+                      "--advertise-peer", peer]
         node.start()
         for port in (secure, node.peer_port):
             for certificate, is_accepted in ((theirs, True), (ours, False)):
                 said = self.openssl.run("s_client", "-tls1_2", "-connect", "127.0.0.1:%d" % port,
                                         "-CAfile", trusted, "-cert", certificate, check=False)
                 self.assertEqual("alert" not in said, is_accepted, said)
-        below = self.openssl.request("below")
-        for certificate, its_key in (company, (self.openssl.sign(below[0], company, True), below[1])):
+        csr, key = self.openssl.request("below")
+        for certificate, its_key in (company, (self.openssl.sign(csr, company, True), key)):
             self.assertIn("separate CA", self.refused(422, "ca_invalid", node.rest, "PUT", "pki/x",
                                                       dict(certificate=certificate, key=its_key)))
 

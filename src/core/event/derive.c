@@ -81,13 +81,6 @@ static void name_account(struct event *e)
     e->project = project_of_key_account(e->object);
 }
 
-static void name_ca_role(struct event *e)
-{
-    struct span role = e->object;
-    span_cut(&role, '/');
-    e->project = project_split_grant_name(span_cut(&role, '/'), &e->environment);
-}
-
 /* ---- objects whose writes say more than created, changed or deleted ---- */
 
 static struct events derive_flag(const struct event_write *w)
@@ -155,18 +148,15 @@ static struct events derive_pki(const struct event_write *w)
         kv_get(w->kv, ARENA_JOIN(w->arena, SPAN("confman/vault/store/"), ca),
                w->now->mod_revision - w->now->tombstone);
     ca = path ? kv_value(path) : ca;
-    e.object = w->rest;
-    name_ca_role(&e);
-    e.keys.n = 0;
-    e.object = rest.len ? span_cut(&rest, '/') : ca;
-    if (!span_equal(e.object, ca))
-        e.details = ARENA_JOIN(w->arena, SPAN("CA "), ca);
-    if (!rest.len)
-        return event_list_of_one(e, w->arena);
-    e.kind = EVENT_CERTIFICATE_REVOKED;
-    e.object = rest;
-    return w->now->tombstone || w->before ? (struct events){ NULL, 0 }
-                                          : event_list_of_one(e, w->arena);
+    struct span role = span_cut(&rest, '/');
+    enum event_kind created = role.len ? EVENT_CA_ROLE_CREATED : EVENT_CA_CREATED;
+    e.kind = rest.len ? EVENT_CERTIFICATE_REVOKED
+                      : created + (w->now->tombstone ? 2 : !kv_is_creation(w->now));
+    e.object = rest.len ? rest : role.len ? role : ca;
+    e.project = project_split_grant_name(role, &e.environment);
+    e.details = role.len ? ARENA_JOIN(w->arena, SPAN("CA "), ca) : SPAN_NONE;
+    return rest.len && (w->now->tombstone || w->before) ? (struct events){ NULL, 0 }
+                                                        : event_list_of_one(e, w->arena);
 }
 
 /* ---- the sources ---- */
@@ -196,8 +186,8 @@ static const struct source {
     { KEYS_MAINTENANCE, EVENT_MAINTENANCE_CREATED, NULL, NULL },
     { KEYS_SETTING, EVENT_SETTING_SET, NULL, derive_setting },
     { KEYS_TARGET, EVENT_TARGET_CREATED, name_in_project, derive_target },
-    { KEYS_PKI_CA, EVENT_CA_CREATED, NULL, derive_pki },
-    { KEYS_PKI_ROLE, EVENT_CA_ROLE_CREATED, name_ca_role, derive_pki },
+    { KEYS_PKI_CA, NO_OBJECT, NULL, derive_pki },
+    { KEYS_PKI_ROLE, NO_OBJECT, NULL, derive_pki },
     { KEYS_PKI_REVOKED, NO_OBJECT, NULL, derive_pki },
     { KEYS_SHARE, NO_OBJECT, NULL, derive_share },
     { KEYS_DRAFT, NO_OBJECT, NULL, event_derive_draft },

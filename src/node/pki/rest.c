@@ -57,7 +57,7 @@ static void write_grant(struct jsonw *w, const struct kv *kv, const struct pki_r
     jsonw_put_number(w, "max_ttl_s", g.max_ttl_s);
 }
 
-/* Writes the grants that the caller may see, unless w is NULL. Returns true if it may see the CA. */
+/* Writes the grants that the caller may see, unless w is NULL. True if it may see the CA. */
 static bool write_grants(struct pki_call *c, const struct pki_ca *ca, struct jsonw *w)
 {
     const struct kv *kv = c->node->machine.kv;

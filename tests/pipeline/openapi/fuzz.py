@@ -37,7 +37,7 @@ MAY_BE_REFUSED = set("""
     restoreConflict discardConflict getClusterTrust getClusterCa finishClusterCaRotation unseal
     rewrapSeal exportSeal renewMeshIssuer startRollout pauseRollout resumeRollout approveRollout
     getDatabase actOnDatabase deleteDatabase getRotation putRotation actOnRotation stopRotation
-    advanceRollout testTarget removeTarget""".split())
+    advanceRollout testTarget removeTarget revokeIssuedCertificate""".split())
 
 
 def without_addresses(value):

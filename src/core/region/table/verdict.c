@@ -96,9 +96,9 @@ static void check_key_deletion(struct check *j, struct span key)
     size_t parts = type ? crdt_count_parts_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
-    /* Exempt the server's own deletions of AppRole secret IDs, confirmations, revocations and certificates
-     * from the limit on mass deletion. Logins and logouts cause such deletions, and the limit must
-     * not block them. */
+    /* Exempt the server's own deletions of AppRole secret IDs, confirmations, revocations and
+     * certificates from the limit on mass deletion. Logins, logouts and expiry cause such
+     * deletions, and the limit must not block them. */
     bool exempt =
         j->out->by_server &&
         (span_starts(key, SPAN(KEYS_SECRET_IDS)) || span_starts(key, keys_prefix(KEYS_CONFIRMED)) ||
