@@ -26,14 +26,14 @@ LISTS = dict(
     ENVIRONMENTS=("environments?", "items"), SCHEMAS=("schemas?", "items"),
     GUARDS=("guards?", "items"), QUOTAS=("quotas?", "quotas"),
     ACCOUNTS=("service-accounts?", "service_accounts"), USERS=("users?", "users"),
-    PROJECTS=("projects?", "projects"),
+    PROJECTS=("projects?", "projects"), CAS=("pki?", "cas"),
+    CERTIFICATES=("certificates?", "certificates"),
     ROLES=("roles?", "roles"), SERVICES=("services?counts=true", None),
     SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
              ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens",
              DATABASES="databases", ROTATIONS="rotations", BATCHES="batches", ISSUERS="issuers",
-             LOCKS="locks", NOTIFICATIONS="notifications", CAS="pki",
-             CERTIFICATES="certificates")
+             LOCKS="locks", NOTIFICATIONS="notifications")
 SECONDS = 60
 LIST = "/v1/config?environment=prod&prefix=shop/&resolve=true"
 MANY = 1100

@@ -2,6 +2,7 @@
 document."""
 import os
 
+from lib.routes import CSR
 from lib.seal import sealed_node
 
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="off")
@@ -42,6 +43,8 @@ def requests():
     for i, name in enumerate(NAMES, 1):
         yield "PUT", "environments/" + name, {}
         yield "PUT", "projects/" + name, dict(environments=["prod"])
+        yield "PUT", "pki/ca-" + name, {}
+        yield "POST", "certificates?project=store&environment=prod", dict(csr=CSR)
         yield "PUT", "schemas/shop/" + name, {}
         yield "PUT", "guards/%s/" % name, {}
         yield "PUT", "keys/jobs/" + name, name

@@ -396,7 +396,10 @@ class SeparationTest(Case):
                                                       dict(certificate=certificate, key=its_key)))
 
     def test_its_certificates_are_no_mesh_services(self) -> None:
-        self.root.post("mesh/init", dict(domain="mesh.test"))
+        mesh = self.root.post("mesh/init", dict(domain="mesh.test", export_root=True))
+        its_root = dict(certificate=self.root.get("mesh/trust")["roots"], key=mesh["root_key"])
+        self.assertIn("separate CA", self.refused(422, "ca_invalid", self.root, "PUT", "pki/x",
+                                                  its_root))
         uri = "spiffe://mesh.test/ns/default/svc/web"
         self.allow(names=[self.host, uri])
         csr, key = self.openssl.request(self.host, "URI:" + uri)
