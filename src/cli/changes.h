@@ -15,7 +15,7 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer);
 
 /* ---- the three ways of a change: now, --draft and --rollout ---- */
 
-extern const struct cli_option opt_draft, opt_add_to, opt_rollout, opt_wait, opt_parts;
+extern const struct cli_option opt_draft, opt_add_to, opt_rollout, opt_wait, opt_watch, opt_parts;
 /* True if the verb declares this very option, and not another one of the same name. */
 bool cli_verb_has_option(const struct options *o, const struct cli_option *option);
 /* Returns "draft" or "rollout" if the user chose that way, and otherwise NULL. */
@@ -25,6 +25,8 @@ extern const struct cli_option opt_emergency;
 const char *cli_emergency_reason(const struct options *o);
 /* Says what follows an emergency change with this draft, unless that is 0. */
 void cli_note_emergency(long long draft);
+/* Returns the metrics that --watch names, separated by commas, or NULL. */
+const char *cli_watched_metrics(const struct options *o, struct arena *arena);
 /* Posts a change in the way of cli_change_way, which must not be NULL, and prints the draft or the
  * rollout. It handles --dry-run, --wait and --output json. */
 int cli_submit_change(const struct options *o, struct buf *path, struct span body);
@@ -41,6 +43,8 @@ int cli_follow_rollout(const struct options *o, const json_t *rollout);
 int cli_wait_for_rollout(const struct options *o, long long id, bool exists);
 void cli_print_rollout_changes(const json_t *rollout);
 void cli_print_rollout_waves(const json_t *rollout);
+/* Prints the verdicts of an ended rollout, except the one that its log has as the reason. */
+void cli_print_rollout_outcomes(const json_t *rollout);
 void cli_print_rollout_event(const json_t *rollout, const json_t *event);
 /* Rewords a rollout's state, a wave's name or "units". */
 const char *cli_rollout_words(const json_t *rollout, const char *text);

@@ -339,6 +339,10 @@ int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
     if (cli_verb_has_option(o, &opt_rollout) && option_flag_if_declared(o, "wait") &&
         !option_flag(o, "rollout"))
         return cli_error(EXIT_USAGE, "--wait waits for a rollout; add --rollout");
+    if (cli_verb_has_option(o, &opt_rollout) && cli_watched_metrics(o, arena) &&
+        !option_flag(o, "rollout"))
+        return cli_error(EXIT_USAGE,
+                         "--watch names a metric that watches a rollout; add --rollout");
     bool prompts =
         cli_needs_confirmation(o) && ((o->verb->risk && !o->verb->confirms) || destroys(o));
     if (!o->dry_run && !prompts)

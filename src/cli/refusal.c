@@ -229,7 +229,7 @@ static void write_general_hint(const struct options *o, enum err e, const char *
     const struct cli_verb *lists = command_find_verb(o->of, list, 1);
     const char *option = find_option_of_pointer(o, text);
     if (e == ERR_NOT_FOUND && space_separated_list_contains("project cluster", o->of->name) &&
-        space_separated_list_contains("member key notify", o->args[0]))
+        space_separated_list_contains("member key metric notify", o->args[0]))
         buf_format(out, "; see confman %s %s list", o->of->name, o->args[0]);
     else if (option)
         buf_format(out, "; correct --%s", option);

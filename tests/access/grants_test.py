@@ -240,7 +240,7 @@ NEEDS = {
         kv/ legacy-environments maintenance/ mesh/issuer mesh/revoked/ namespace/ outside/
         override/ probes propose/ publish/ put/ query/ schema/ secret/ services/ session-node/""",
     ("key", "root"): """
-        env-own/ migrated policy/ project/ region-failover revoked/ share/""",
+        env-own/ metric/ migrated policy/ project/ region-failover revoked/ share/""",
     ("all", "all"): """
         batch/ catalog/ conflict/ draft-due/ draft/ emergency/ kv-lock/ lock/ mesh/seen/
         revocation/ seal service/ session/ transit/""",

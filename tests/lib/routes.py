@@ -64,6 +64,7 @@ PROJECT = ("PUT", "/v1/projects/store", dict(environments=["prod"]))
 MEMBER = ("POST", PROJECT[1] + "/members", dict(user="some", role="viewer"))
 KEYS = PROJECT[1] + "/keys"
 SHARE = ("POST", PROJECT[1] + "/shares", {"kind": "secret", "name": "linked", "with": "mall{n}"})
+METRIC = ("POST", PROJECT[1] + "/metrics", {"name": "failed", "kind": "rate", "margin": 0.01})
 SHAREABLE = (PROJECT, ("PUT", "/v1/projects/mall{n}", dict(PROJECT[2], review=["prod"])),
              ("PUT", "/v1/secrets/prod/linked?namespace=store", dict(data=dict(a="v{n}"))))
 OWN = PROJECT[1] + "/environments"
@@ -280,6 +281,10 @@ REST = [
     *of_rest("PROJECT", "PUT", *PROJECT[1:], ROOT_ONLY),
     *of_rest("PROJECT", "DELETE", "/v1/projects/old", None, ROOT_ONLY,
              ("PUT", "/v1/projects/old", PROJECT[2])),
+    *of_rest("PROJECT_METRICS", "GET HEAD", METRIC[1], None, ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_METRICS", *METRIC, ROOT_ONLY, PROJECT),
+    *of_rest("PROJECT_METRICS", "DELETE", METRIC[1] + "?metric=failed", None, ROOT_ONLY, PROJECT,
+             METRIC),
     *of_rest("PROJECT_SHARES", "GET HEAD", SHARE[1], None, ROOT_ONLY, PROJECT),
     *of_rest("PROJECT_SHARES", *SHARE, ROOT_ONLY, *SHAREABLE),
     *of_rest("PROJECT_SHARES", "DELETE", SHARE[1] + "?kind=secret&name=linked&with=mall{n}", None,

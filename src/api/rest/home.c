@@ -28,6 +28,7 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_ROTATION,        ROUTE_APPLY,          ROUTE_STATE,
         ROUTE_NOTIFICATIONS,   ROUTE_NOTIFICATION,   ROUTE_ISSUERS,
         ROUTE_ISSUER,          ROUTE_PROJECT_SHARES, ROUTE_PROJECT_ENVIRONMENTS,
+        ROUTE_PROJECT_METRICS,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)

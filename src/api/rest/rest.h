@@ -72,6 +72,7 @@ struct rest_call {
     struct issuer *issuer;
     struct target_request *target;
     struct lock_request *lock;
+    struct metric_request *metric;
     struct project_request *project;
     struct region_rest_request *regions;
     struct search_query *search;

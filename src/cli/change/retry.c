@@ -47,7 +47,9 @@ static bool write_command(const struct options *o, const char *way, struct buf *
         const struct cli_option *option = name ? option_lookup(o->of, name) : NULL;
         bool apart = option && option->type != OPTION_FLAG && !strchr(*at, '=') && at[1];
         name = option ? option->name : "";
-        if (!space_separated_list_contains("token dry-run now draft rollout wait emergency", name))
+        if (!space_separated_list_contains("token dry-run now draft rollout wait emergency",
+                                           name) &&
+            !(option == &opt_watch && strcmp(way, "draft") == 0))
             for (int i = 0; i <= apart; i++)
                 append_word(b, span_of(at[i], strcspn(at[i], strcmp(name, "user") ? "" : ":")));
         at += apart;

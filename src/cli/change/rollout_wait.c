@@ -119,6 +119,8 @@ void cli_print_rollout_waves(const json_t *r)
         if (json_object_get(w, "units"))
             printf("%-20s %lld of %lld\n", cli_rollout_words(r, cell(w, "name")),
                    jsonr_get_integer(w, "running"), units);
+        else if (strcmp(cell(w, "compares"), "nothing") == 0)
+            printf("%-20s no control group\n", cli_rollout_words(r, cell(w, "name")));
         else
             puts(cli_rollout_words(r, cell(w, "name")));
     }
@@ -148,6 +150,25 @@ void cli_print_rollout_event(const json_t *r, const json_t *e)
     if (*cell(e, "by"))
         printf(" by %s", cell(e, "by"));
     printf("%s%s\n", *cell(e, "why") ? ": " : "", cli_rollout_words(r, cell(e, "why")));
+}
+
+void cli_print_rollout_outcomes(const json_t *r)
+{
+    const json_t *all = json_object_get(r, "outcomes");
+    for (size_t i = 0; i < json_array_size(all); i++)
+        if (!strstr(jsonr_get_string(r, "why"), jsonr_get_string(json_array_get(all, i), "why")))
+            puts(cell(json_array_get(all, i), "why"));
+}
+
+static void print_watching(const json_t *r)
+{
+    const json_t *gates = json_object_get(r, "gates");
+    for (size_t i = 0; i < json_array_size(gates); i++) {
+        const json_t *g = json_array_get(gates, i);
+        if (*cell(g, "metric"))
+            printf("watched by %s%s\n", cell(g, "metric"),
+                   jsonr_get_bool(g, "always") ? ", as all such rollouts of the project are" : "");
+    }
 }
 
 /* Prints the rollout's log events that are newer than the event *last, and sets *last to the newest
@@ -206,6 +227,8 @@ int cli_wait_for_rollout(const struct options *o, long long id, bool exists)
     if (r && o->json) {
         door_print(r, false);
         putchar('\n');
+    } else if (r) {
+        cli_print_rollout_outcomes(r);
     }
     status = has_state(r, "undone") ? EXIT_REFUSED : status;
     buf_close(&path);
@@ -221,6 +244,7 @@ int cli_follow_rollout(const struct options *o, const json_t *r)
     if (!o->json) {
         cli_print_rollout_changes(r);
         cli_print_rollout_waves(r);
+        print_watching(r);
     } else if (!waits) {
         door_print(r, false);
         putchar('\n');

@@ -1,5 +1,6 @@
 /* Sends a change as a draft or as a rollout, and says what to do next. */
 #include <string.h>
+#include "base/format.h"
 #include "cli/changes.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -26,6 +27,20 @@ const struct cli_option opt_emergency = {
 const struct cli_option opt_wait = {
     "wait", OPTION_FLAG, .text = "wait until the rollout finishes; exit with 1 if it is rolled back"
 };
+const struct cli_option opt_watch = {
+    "watch", OPTION_LIST, "METRIC",
+    .text = "roll back if the change harms this metric of the project, and advance only if it "
+            "does not"
+};
+
+const char *cli_watched_metrics(const struct options *o, struct arena *arena)
+{
+    const char *all = NULL;
+    for (int i = 0; cli_verb_has_option(o, &opt_watch) && i < option_list(o, "watch")->n; i++)
+        all = arena_format(arena, "%s%s%s", i ? all : "", i ? "," : "",
+                           option_list(o, "watch")->items[i]);
+    return all;
+}
 
 const char *cli_change_way(const struct options *o)
 {
@@ -89,9 +104,13 @@ static void print_proposal(const struct options *o, const json_t *draft)
 int cli_submit_change(const struct options *o, struct buf *path, struct span body)
 {
     struct options patient = *o;
+    struct arena arena;
     json_t *answer;
     patient.patient = true; /* The server counts clients before it starts a rollout. */
     path_query(path, "as", cli_change_way(o));
+    arena_open(&arena, &cli_heap);
+    path_query(path, "watch", cli_watched_metrics(o, &arena));
+    arena_close(&arena);
     if (cli_verb_has_option(o, &opt_add_to) && option_given(o, "add-to"))
         buf_format(path, "&add_to=%lld", (long long)option_number(o, "add-to"));
     if (o->dry_run && !span_contains(buf_all(path), SPAN("dry_run=")))

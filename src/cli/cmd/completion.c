@@ -129,6 +129,7 @@ static const struct source {
     { "service-account", "/v1/service-accounts", "service_accounts", "name" },
     { "draft", "/v1/drafts", "items", "id" },
     { "rollout", "/v1/rollouts", "items", "id" },
+    { "watch", "/v1/projects/", "metrics", "name" }, /* of the selected project */
     { "environment", "/v1/environments", "items", "name" },
     { "parent", "/v1/environments", "items", "name" },
     { "to-environment", "/v1/environments", "items", "name" },
@@ -204,6 +205,10 @@ static void offer_names(const struct typed *t, const char *of)
         return;
     buf_open(&path, &cli_heap);
     buf_text(&path, s->path);
+    if (strcmp(of, "watch") == 0) {
+        path_add(&path, o.project ? o.project : "", "");
+        buf_text(&path, "/metrics");
+    }
     const char *stem = project_stem(t, o.project, of);
     if (strcmp(of, "secret") == 0 && slash) /* one folder at a time */
         snprintf(below, sizeof(below), "%.*s", (int)(slash - last(t)) + 1, last(t));
@@ -281,6 +286,8 @@ static void complete(const struct typed *t)
     } else {
         const char *next = verb_get_usage_suffix(v, t->n_args);
         bool first = next == v->usage + verb_name_length(v) + 1;
+        if (first && span_starts(span_text(v->usage), SPAN("metric ")) && strstr(next, "NAME"))
+            offer_names(t, "watch");
         if (!offer_choices(next, last(t)) && first &&
             strncmp(next + (*next == '['), "FILE", 4) != 0)
             offer_names(t, t->c->name);

@@ -194,6 +194,7 @@ int directory_send_files(struct directory_command *r, const char *query)
         if (option_flag_if_declared(&r->options, options[i]) ||
             (strcmp(options[i], "prune") == 0 && jdoc_get_bool(r->saved_plan, "prune")))
             path_query(&path, options[i], "true");
+    path_query(&path, "watch", cli_watched_metrics(&r->options, r->arena));
     path_query(&path, "emergency", cli_emergency_reason(&r->options));
     int status = directory_send(r, "POST", arena_take_text(r->arena, &path), r->body);
     r->plan = jdoc_get_typed(r->answer, "plan", JDOC_OBJECT);

@@ -480,8 +480,9 @@ struct change_set {
     struct span if_plan; /* the digest that the request requires, as text; may be empty */
     /* How the changes take effect once they are planned (api/rest/change/way.c). */
     enum { CHANGE_NOW, CHANGE_AS_DRAFT, CHANGE_AS_ROLLOUT } as;
-    int64_t adds_to; /* the existing draft that gets the changes, or 0 */
-    bool of_draft;   /* `list` is that of a stored draft. */
+    struct span watch; /* the metrics that a rollout is to watch, separated by commas */
+    int64_t adds_to;   /* the existing draft that gets the changes, or 0 */
+    bool of_draft;     /* `list` is that of a stored draft. */
     /* The draft that CHANGE_AS_DRAFT creates or edits, without its title. May be NULL. */
     const struct draft_request *proposal;
     struct span title;       /* the title of that draft; if empty, one is made from `verb` */

@@ -158,6 +158,7 @@ static const struct source {
     { KEYS_SCHEMA, EVENT_SCHEMA_CREATED, name_owned, NULL },
     { KEYS_GUARD, EVENT_GUARD_CREATED, name_guard, NULL },
     { KEYS_PROJECT, EVENT_PROJECT_CREATED, name_project, NULL },
+    { KEYS_METRIC, EVENT_METRIC_CREATED, name_in_project, NULL },
     { KEYS_SECRET, EVENT_SECRET_CREATED, name_secret, event_derive_secret },
     { KEYS_NAMESPACE, EVENT_NAMESPACE_CREATED, name_project, NULL },
     { KEYS_TRANSIT, EVENT_TRANSIT_KEY_CREATED, NULL, NULL },

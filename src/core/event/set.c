@@ -260,7 +260,8 @@ static struct span reason_of_step(const struct rollout_event *step, enum event_k
     struct span rest = step->why, gate = span_cut(&rest, ':');
     bool names_gate = span_is(gate, rollout_gate_name(ROLLOUT_CLIENTS)) ||
                       span_is(gate, rollout_gate_name(ROLLOUT_HEALTH)) ||
-                      span_is(gate, rollout_gate_name(ROLLOUT_PERSON));
+                      span_is(gate, rollout_gate_name(ROLLOUT_PERSON)) ||
+                      span_is(gate, rollout_gate_name(ROLLOUT_METRIC));
     if (kind == EVENT_ROLLOUT_ADVANCED)
         return SPAN_NONE;
     return names_gate && rest.len && !step->by.len ? span_from(rest, 1) : step->why;

@@ -5,8 +5,8 @@
 #include "core/project/project.h"
 #include "core/rollout/client_error.h"
 
-/* Members can list their project's keys, environments and shares, whose records no role may read.
- * They may also see which of its secrets a draft changes (secret_draft.h). */
+/* Members can list their project's keys, environments, metrics and shares, whose records no role
+ * may read. They may also see which of its secrets a draft changes (secret_draft.h). */
 static bool is_listed_for_reader(const struct event *e, struct span key,
                                  const struct event_reader *r)
 {
@@ -16,6 +16,7 @@ static bool is_listed_for_reader(const struct event *e, struct span key,
                r->is_member(r->context, subject.name_space);
     return (span_starts(key, keys_prefix(KEYS_ACCOUNT)) ||
             span_starts(key, keys_prefix(KEYS_ENV_OWN)) ||
+            span_starts(key, keys_prefix(KEYS_METRIC)) ||
             span_starts(key, keys_prefix(KEYS_SHARE))) &&
            e->project.len && r->is_member(r->context, e->project);
 }

@@ -315,9 +315,9 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
     return ERR_OK;
 }
 
-static void delete_targets(struct builder *b, struct span project)
+static void delete_folder(struct builder *b, enum keys_prefix_id kind, struct span project)
 {
-    struct span prefix = ARENA_JOIN(b->arena, keys_prefix(KEYS_TARGET), project, SPAN("/"));
+    struct span prefix = ARENA_JOIN(b->arena, keys_prefix(kind), project, SPAN("/"));
     struct kv_delete all = { .key = prefix, .range_end = kv_prefix_end(prefix, b->arena) };
     require_no_put(b, prefix);
     if (kv_has_keys(b->kv, all.key, all.range_end))
@@ -330,7 +330,8 @@ enum err project_plan_delete(const struct kv *kv, const struct auth *auth, struc
     struct builder b = begin(kv, name, arena);
     delete_if_there(&b, project_record_key(name, arena));
     delete_if_there(&b, project_guard_key(name, arena));
-    delete_targets(&b, name);
+    delete_folder(&b, KEYS_TARGET, name);
+    delete_folder(&b, KEYS_METRIC, name);
     *out = (struct project_plan){ .txn = finish(&b),
                                   .detail = find_stranded_key(kv, auth, name, NULL, arena) };
     if (!out->detail)

@@ -6,6 +6,7 @@
  * all gates pass. If a gate fails at any point, the rollout is rolled back. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
+#include "base/text.h"
 
 struct step_context {
     const struct rollout *r;
@@ -22,18 +23,20 @@ static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
                                      : r->plan.gates[i - ROLLOUT_BUILTIN_GATES].kind;
 }
 
-static bool is_remote_gate(enum rollout_gate_kind kind)
+/* True before the first wave, if a metric will compare the hosts with their own past. */
+static bool measures_past(const struct rollout *r)
 {
-    return kind == ROLLOUT_QUERY || kind == ROLLOUT_HOOK;
+    return rollout_count_metrics(&r->plan) &&
+           rollout_wave_comparison(&r->plan, r->state.n_waves).kind == OUTCOME_PAST;
 }
 
 /* Returns when the bake time (the observation period after a wave) ends, or INT64_MAX if it has not
- * started. There is no bake time before the first wave. */
+ * started. Before the first wave, there is one only to measure the hosts' past. */
 static int64_t bake_end_ms(const struct rollout *r, const struct rollout_leader_state *m)
 {
     if (!m->baking_ms)
         return INT64_MAX;
-    return m->baking_ms + (r->state.n_waves ? r->plan.bake_s * 1000 : 0);
+    return m->baking_ms + (r->state.n_waves || measures_past(r) ? r->plan.bake_s * 1000 : 0);
 }
 
 /* ---- results of query and hook gates ---- */
@@ -50,7 +53,7 @@ static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_leade
 bool rollout_gate_poll_is_due(const struct rollout *r, const struct rollout_leader_state *leader,
                               size_t gate, int64_t now_ms, int64_t interval_ms)
 {
-    return is_remote_gate(r->plan.gates[gate].kind) &&
+    return rollout_gate_is_remote(r->plan.gates[gate].kind) &&
            (leader->requested_ms[gate] < fresh_from_ms(r, leader, now_ms) ||
             now_ms - leader->requested_ms[gate] >= interval_ms);
 }
@@ -136,10 +139,33 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
     enum rollout_gate_kind kind = kind_at(x->r, i);
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
-    if (v != ROLLOUT_HOLDS && is_remote_gate(kind) &&
+    /* A metric has the whole bake time to collect its evidence. A new leader bakes again, which
+     * does not end a hold. */
+    if (kind == ROLLOUT_METRIC && (v == ROLLOUT_PENDING || v == ROLLOUT_HOLDS))
+        return x->f->now_ms >= bake_end_ms(x->r, x->m) || rollout_is_held_by_metric(x->s)
+                   ? ROLLOUT_HOLDS
+                   : ROLLOUT_GOOD;
+    if (v != ROLLOUT_HOLDS && rollout_gate_is_remote(kind) &&
         x->m->requested_ms[i - ROLLOUT_BUILTIN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
         return ROLLOUT_PENDING;
     return v;
+}
+
+/* A metric's figures change with every report. So they go only into the log entry, which has a
+ * time, and the reason of the hold stays true without them. */
+static bool hold_for_gate(struct step_context *x, size_t i)
+{
+    enum rollout_gate_kind kind = kind_at(x->r, i);
+    struct span why = span_text(gate_reason(x, i)), lasting = why;
+    if (kind == ROLLOUT_METRIC)
+        lasting = arena_format_span(
+            x->arena, "metric: %.*s %s", SPAN_ARG(x->r->plan.gates[i - ROLLOUT_BUILTIN_GATES].text),
+            x->m->gates[i].verdict == ROLLOUT_HOLDS ? "has outcomes that cannot be compared"
+                                                    : "needs more outcomes");
+    if (!rollout_put_on_hold_for_gate(x->s, rollout_gate_name(kind), lasting, x->f->wall_ms))
+        return false;
+    x->s->log[x->s->n_log - 1].why = utf8_truncate(why, ROLLOUT_WHY_MAX);
+    return true;
 }
 
 /* True if a gate blocks progress. Sets *writes if the rollout was put on hold, so that its state
@@ -156,9 +182,7 @@ static bool is_blocked(struct step_context *x, bool baked, bool *writes)
         x->m->pending_ms = pending == n ? 0 : x->f->now_ms;
     if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PENDING_MAX_MS)
         holds = pending;
-    *writes =
-        holds < n && rollout_put_on_hold_for_gate(x->s, rollout_gate_name(kind_at(x->r, holds)),
-                                                  span_text(gate_reason(x, holds)), x->f->wall_ms);
+    *writes = holds < n && hold_for_gate(x, holds);
     return holds < n || pending < n;
 }
 
@@ -455,7 +479,20 @@ static bool advance(struct step_context *x)
         return refill_wave(x);
     if (!full)
         return fill_wave(x);
+    if (!baked && measures_past(x->r))
+        return wait_for(x, "for outcomes with the old values, to compare each host with its past");
     return baked ? advance_after_bake(x) : continue_rollout(x);
+}
+
+static void judge_metrics(const struct step_context *x)
+{
+    for (size_t i = 0; i < x->r->plan.n_gates; i++) {
+        struct outcome_judgement j;
+        if (x->r->plan.gates[i].kind != ROLLOUT_METRIC)
+            continue;
+        rollout_judge_metric(x->r, i, x->f->outcomes, &j);
+        x->m->gates[ROLLOUT_BUILTIN_GATES + i] = rollout_metric_gate_result(&j);
+    }
 }
 
 bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_state *leader,
@@ -472,6 +509,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     if (rollout_wave_lacks_canary(&r->plan, next, inputs->census, arena))
         k.intact = 0; /* The units of one application do not vouch for another. */
     rollout_evaluate_local_gates(r, next, leader, inputs, &k);
+    judge_metrics(&x);
     rebake_after_restarts(&x);
     struct span gate = SPAN_NONE;
     const char *why = rollback_reason(&x, &gate);
@@ -490,7 +528,8 @@ struct span rollout_format_gate_status(const struct rollout *r,
     struct jsonw w = { .out = &b };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    if (leader->baking_ms && leader->n_waves == r->state.n_waves && leader->n_waves)
+    if (leader->baking_ms && leader->n_waves == r->state.n_waves &&
+        (leader->n_waves || measures_past(r)))
         jsonw_put_number(&w, "bake_left_ms",
                          bake_end_ms(r, leader) > now_ms ? bake_end_ms(r, leader) - now_ms : 0);
     jsonw_put_array(&w, "gates");

@@ -145,12 +145,25 @@ static void parse_query(struct plan_parser *r, const struct jdoc *o, struct roll
             "min is above max");
 }
 
+static void parse_metric(struct plan_parser *r, const struct jdoc *o, struct rollout_gate *g)
+{
+    *g = (struct rollout_gate){ .kind = ROLLOUT_METRIC, .text = jdoc_get_text(o, "metric") };
+    const struct jdoc *copy = r->stored ? jdoc_get(o, "definition") : NULL;
+    const char *why =
+        copy ? outcome_metric_parse(copy, r->arena, &g->metric) : outcome_check_name(g->text);
+    require(r, !why, o, why);
+    require(r, o->n == 1U + (copy != NULL), o,
+            "accepts only metric; the project's metric has the margin");
+}
+
 static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollout_gate *g)
 {
     const struct jdoc *only = o->type == JDOC_OBJECT && o->n == 1 ? o->items : NULL;
     *g = (struct rollout_gate){ .kind = ROLLOUT_PERSON };
     if (o->type == JDOC_OBJECT && jdoc_member(o, SPAN("query"))) {
         parse_query(r, o, g);
+    } else if (jdoc_get(o, "metric")) {
+        parse_metric(r, o, g);
     } else if (only && span_is(only->name, "hook")) {
         *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = jdoc_get_text(o, "hook") };
         require(r, rollout_label_name_valid(g->text), only,
@@ -160,7 +173,8 @@ static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollo
                 "must be from 1 to 10");
     } else {
         require(r, false, o,
-                "must be {\"query\": Q, \"max\": N}, {\"hook\": NAME} or {\"person\": 1}");
+                "must be {\"metric\": NAME}, {\"query\": Q, \"max\": N}, {\"hook\": NAME} or "
+                "{\"person\": 1}");
     }
 }
 
@@ -169,8 +183,12 @@ static void parse_gates(struct plan_parser *r, const struct jdoc *list)
     struct rollout_plan *p = r->plan;
     if (require(r, list->type == JDOC_ARRAY && p->n_gates + list->n <= ROLLOUT_GATES_MAX, list,
                 "must be a list; a rollout has at most 8 gates"))
-        for (uint32_t i = 0; i < list->n; i++)
-            parse_gate(r, &list->items[i], &p->gates[p->n_gates++]);
+        for (uint32_t i = 0; i < list->n; i++) {
+            struct rollout_gate *g = &p->gates[p->n_gates];
+            parse_gate(r, &list->items[i], g);
+            /* A guard and a request may name the same metric. */
+            p->n_gates += g->kind != ROLLOUT_METRIC || !rollout_plan_watches(p, g->text);
+        }
 }
 
 static void parse_by(struct plan_parser *r, const struct jdoc *list)
@@ -287,6 +305,7 @@ bool rollout_plan_decode(struct span text, struct arena *arena, struct rollout_p
     for (uint32_t i = 0; o && i < o->n; i++)
         parse_field(&r, &o->items[i]);
     out->seed = jdoc_get_text(o, "seed");
+    out->project = jdoc_get_text(o, "project");
     out->change_log = jdoc_get_text(o, "change_log");
     out->draft = rollout_get_json_number_field(o, "draft");
     out->approvals = rollout_get_json_number_field(o, "approvals");
@@ -335,6 +354,7 @@ void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p)
 {
     jsonw_put_number_if_set(w, "draft", p->draft);
     jsonw_put_text_if_set(w, "change_log", p->change_log);
+    jsonw_put_text_if_set(w, "project", p->project);
     jsonw_put_array(w, "by");
     for (size_t i = 0; i < p->n_by; i++)
         jsonw_text(w, p->by[i]);
@@ -392,6 +412,11 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
     for (size_t i = 0; i < p->n_gates; i++) {
         jsonw_object(&w);
         rollout_gate_write_json(&w, &p->gates[i]);
+        if (p->gates[i].kind == ROLLOUT_METRIC) {
+            jsonw_put_object(&w, "definition");
+            outcome_metric_write_json(&w, &p->gates[i].metric);
+            jsonw_object_end(&w);
+        }
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
@@ -403,8 +428,13 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
 
 const char *rollout_gate_name(enum rollout_gate_kind kind)
 {
-    static const char *const names[] = { "clients", "health", "query", "hook", "person" };
+    static const char *const names[] = { "clients", "health", "query", "hook", "person", "metric" };
     return names[kind];
+}
+
+bool rollout_gate_is_remote(enum rollout_gate_kind kind)
+{
+    return kind == ROLLOUT_QUERY || kind == ROLLOUT_HOOK;
 }
 
 bool rollout_wave_targets_all_clients(const struct rollout_wave *w)

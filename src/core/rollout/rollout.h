@@ -31,6 +31,7 @@
 #include "base/sort.h"
 #include "core/keys/keys.h"
 #include "core/kv/kv.h"
+#include "core/outcome/outcome.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 
@@ -127,13 +128,17 @@ enum rollout_gate_kind {
     ROLLOUT_HEALTH,
     ROLLOUT_QUERY,
     ROLLOUT_HOOK,
-    ROLLOUT_PERSON
+    ROLLOUT_PERSON,
+    ROLLOUT_METRIC
 };
 struct rollout_gate {
     enum rollout_gate_kind kind;
-    struct span text;     /* the Prometheus query, or the name of the webhook */
+    struct span text;     /* the Prometheus query, or the name of the webhook or metric */
     struct span min, max; /* thresholds as JSON number text; empty if not set */
     int64_t persons;
+    /* The metric as it was when the rollout started; a request or a guard has only its name. Here
+     * `always` is true if that is the only reason why the plan watches it. */
+    struct outcome_metric metric;
 };
 
 struct rollout_plan {
@@ -142,6 +147,7 @@ struct rollout_plan {
     struct span seed, change_log, hours, by[ROLLOUT_BY_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_gate gates[ROLLOUT_GATES_MAX];
+    struct span project;          /* whose metrics it watches; empty if it has no metric gate */
     const struct jdoc *reporters; /* users whose clients are counted; NULL for all users */
     int64_t bake_s, away_s, unhealthy_s, restarts_percent, errors_max;
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
@@ -177,6 +183,8 @@ void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave);
 void rollout_gate_write_json(struct jsonw *w, const struct rollout_gate *g);
 
 const char *rollout_gate_name(enum rollout_gate_kind kind);
+/* True for a query or a hook, which the leader asks another server for. */
+bool rollout_gate_is_remote(enum rollout_gate_kind kind);
 bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
@@ -190,6 +198,24 @@ int64_t rollout_value_checksum(const struct kv_version *v);
 bool rollout_accepts_reports_from(const struct rollout_plan *p, struct span user);
 bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name);
 bool rollout_time_is_within_allowed_hours(struct span hours, int64_t wall_ms);
+
+/* ---- metric gates (watch.c) ---- */
+
+struct rollout_comparison {
+    enum outcome_comparison kind;
+    int64_t share; /* of OUTCOME_USERS: the size of each group, at most ROLLOUT_SHARE_SCALE / 2 */
+};
+/* Returns what a wave compares. The current wave is state.n_waves, which is 0 before the first. */
+struct rollout_comparison rollout_wave_comparison(const struct rollout_plan *p, size_t wave);
+/* `gate` is the place of a metric gate in p->gates, and also the metric's index in a tally. */
+struct outcome_question rollout_outcome_question(const struct rollout_plan *p, size_t gate,
+                                                 size_t wave);
+size_t rollout_count_metrics(const struct rollout_plan *p);
+bool rollout_plan_watches(const struct rollout_plan *p, struct span metric);
+/* The same for the JSON of a request's or a guard's plan. An empty name stands for any metric. */
+bool rollout_request_watches(const struct jdoc *plan, struct span metric);
+/* Returns the last wave up to `wave` that compares users or hosts, or 0. */
+size_t rollout_last_comparing_wave(const struct rollout_plan *p, size_t wave);
 
 /* ---- the state ---- */
 
@@ -696,6 +722,14 @@ struct rollout_gate_result {
 __attribute__((format(printf, 2, 3))) struct rollout_gate_result
 rollout_make_gate_result(enum rollout_verdict verdict, const char *format, ...);
 
+/* Judges a metric gate by the stored outcomes, which may be NULL, and returns the question that was
+ * answered. A wave without a control keeps the figures of the last wave that had one. */
+struct outcome_question rollout_judge_metric(const struct rollout *r, size_t gate,
+                                             const struct outcome_tally *outcomes,
+                                             struct outcome_judgement *out);
+struct rollout_gate_result rollout_metric_gate_result(const struct outcome_judgement *j);
+bool rollout_is_held_by_metric(const struct rollout_state *s);
+
 /* True if the Prometheus query uses the host list variables $in or $out. */
 bool rollout_promql_uses_host_list_variables(struct span query);
 /* Appends the Prometheus query, with $in replaced by a regex of the hosts that have the new values
@@ -739,6 +773,8 @@ struct rollout_inputs {
     const struct rollout_region_report *regions;
     size_t n_regions;
     struct span region; /* this cluster's region */
+    /* The sum of all regions' stored outcomes, if this is the home region; it may be NULL. */
+    const struct outcome_tally *outcomes;
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.

@@ -14,6 +14,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply);
 /* Projects, and their members and keys. */
 void issuers_handle_rest(struct call *call);
 void projects_handle_rest(struct call *call);
+void project_metrics_handle_rest(struct call *call);
 void shares_handle_rest(struct call *call);
 void own_environments_handle_rest(struct call *call);
 void apply_handle_rest(struct call *call);

@@ -6,6 +6,7 @@
 #include "node/rollout/rollout_int.h"
 #include "api/rest/change/transaction.h"
 #include "core/config/change/share.h"
+#include "core/rollout/outcomes.h"
 #include "node/call/pipeline.h"
 
 struct request_state {
@@ -93,7 +94,9 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
 {
     static const struct rollout_census empty_census;
     struct call *call = a->call;
-    struct rollout_live_status live = { .status = status };
+    struct outcome_tally *outcomes =
+        rollout_load_outcomes(call->node->machine.kv, r->id, &call->arena);
+    struct rollout_live_status live = { .outcomes = outcomes, .status = status };
     struct http_answer out;
     if (a->census && a->after_rollback) {
         live.census = client_census_get_clients(a->census);
@@ -111,6 +114,7 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
                                           &call->arena, &out);
     else
         rest_respond_with_rollout(call->rest, r, &live, call->node->machine.kv, &call->arena, &out);
+    outcome_tally_close(outcomes);
     respond(a, &out);
 }
 
@@ -127,7 +131,7 @@ static struct span gate_permission_key(const struct rollout_gate *g, struct aren
 
 static bool may_use_gate(const struct request_state *a, const struct rollout_gate *g)
 {
-    return g->kind == ROLLOUT_PERSON ||
+    return !rollout_gate_is_remote(g->kind) ||
            call_may_access_list_item(
                &a->request,
                call_acl_resource_for_key(CALL_READ, gate_permission_key(g, &a->call->arena)));
@@ -284,7 +288,7 @@ static void try_gates(void *context)
     const struct rollout *r = &a->req->start.rollout;
     for (size_t i = 0; i < r->plan.n_gates; i++) {
         struct rollout_gate_query *g = &a->gates[i];
-        if (r->plan.gates[i].kind == ROLLOUT_PERSON)
+        if (!rollout_gate_is_remote(r->plan.gates[i].kind))
             continue;
         *g = (struct rollout_gate_query){ .on_result = on_gate_trial, .context = a };
         struct rollout_gate_result result =

@@ -3,6 +3,7 @@
  * Raft term, so a new leader starts the wave's observation period over. */
 #include "node/rollout/rollout_int.h"
 #include "core/rollout/client_error.h"
+#include "core/rollout/outcomes.h"
 
 enum {
     /* How long to wait before proposing the same rollout step again. By then the first proposal has
@@ -210,9 +211,14 @@ static void on_census_done(void *context)
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_find_blocking_rollout_id(
             rollout_get_rollouts_still_in_effect(config_get_rollout_index(n)), r);
+        struct outcome_tally *outcomes = rollout_count_metrics(&r->plan)
+                                             ? rollout_load_outcomes(n->machine.kv, r->id, &n->turn)
+                                             : NULL;
+        f.outcomes = outcomes;
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);
+        outcome_tally_close(outcomes);
         query_gates(d, r, &f);
         warn_overdue(d, r);
     }

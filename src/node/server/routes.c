@@ -56,6 +56,7 @@ static const struct rest_handler
     on_own_environments = { .start = own_environments_handle_rest },
     on_issuers     = { .start = issuers_handle_rest },
     on_projects    = { .start = projects_handle_rest },
+    on_project_metrics = { .start = project_metrics_handle_rest },
     on_shares      = { .start = shares_handle_rest },
     on_notify      = { .start = notify_handle_rest },
     on_locks       = { .start = project_locks_handle_rest },

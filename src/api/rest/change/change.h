@@ -48,7 +48,7 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
 
 /* ---- way.c ---- */
 
-/* These recognize and read the query parameters "as", "title", "if_plan" and "parts". */
+/* These recognize and read the query parameters of a way, such as "as" and "if_plan". */
 bool change_is_way_parameter(struct span name);
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
                          const char **detail) MUST_CHECK;

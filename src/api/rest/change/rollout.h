@@ -23,6 +23,7 @@ struct rollout_live_status {
     struct span report;
     const struct rollout_region_report *regions; /* reports of the other regions */
     size_t n_regions;
+    const struct outcome_tally *outcomes; /* the sum of the stored records; may be NULL */
     int status;
 };
 /* Responds with the details of one rollout. */

@@ -28,11 +28,13 @@ static enum err parse_start_param(struct request_parser *a, struct span name, st
         a->call->names_environment = true;
         return require(a, environment_name_is_valid(value), ENVIRONMENT_RULE);
     }
+    if (span_is(name, "watch"))
+        return change_read_way(a->request->start.set, name, value, a->detail);
     if (yes)
         *yes = span_is(value, "true");
     return require(
         a, yes && (*yes || span_is(value, "false")),
-        "the valid parameters are environment, and the booleans dry_run, confirm and force");
+        "the valid parameters are environment, watch, and the booleans dry_run, confirm and force");
 }
 
 static enum err parse_state_filter(struct request_parser *a, struct span value)
@@ -72,7 +74,7 @@ static enum err parse_query_param(void *context, struct span name, struct span v
 static enum err read_start(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
     struct rollout_start *s = &a->request->start;
-    struct change_set *c = s->set = ARENA_NEW(arena, struct change_set);
+    struct change_set *c = s->set;
     change_set_init(c, arena);
     s->body = body;
     c->consent = &a->call->consent;
@@ -145,6 +147,8 @@ enum err rest_parse_rollouts_request(const struct http_request *http, struct are
 {
     struct request_parser a = parser_open(c, arena, detail);
     a.request->what = span_is(http->method, "POST") ? ROLLOUTS_START : ROLLOUTS_LIST;
+    if (a.request->what == ROLLOUTS_START)
+        a.request->start.set = ARENA_NEW(arena, struct change_set);
     return read_query_and_body(http, arena, &a);
 }
 

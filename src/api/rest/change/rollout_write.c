@@ -124,6 +124,9 @@ static void tally_write(struct jsonw *w, const struct rollout_client_group_count
 static void waves_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c,
                         struct arena *arena)
 {
+    static const char *const compared[] = {
+        [OUTCOME_NOTHING] = "nothing", [OUTCOME_USERS] = "users", [OUTCOME_HOSTS] = "hosts"
+    };
     struct rollout_client_group_counts tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
         rollout_count_client_groups_per_wave(&r->plan, &r->state, c, arena, tallies);
@@ -132,6 +135,9 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
         jsonw_object(w);
         jsonw_put_text_if_set(w, "name", span_text(rollout_wave_name(&r->plan.waves[i], arena)));
         rollout_wave_write_json(w, &r->plan.waves[i]);
+        if (rollout_count_metrics(&r->plan))
+            jsonw_put_string(w, "compares",
+                             compared[rollout_wave_comparison(&r->plan, i + 1).kind]);
         if (c && !r->plan.waves[i].flags)
             tally_write(w, &tallies[i]);
         jsonw_object_end(w);
@@ -295,13 +301,37 @@ static void copy_member(struct jsonw *w, const struct jdoc *o, const char *name)
     }
 }
 
+static struct outcome_question judge(const struct rollout *r, size_t gate,
+                                     const struct rollout_live_status *live,
+                                     struct outcome_judgement *j)
+{
+    struct outcome_question q = rollout_judge_metric(r, gate, live->outcomes, j);
+    if (j->verdict == OUTCOME_PENDING && rollout_is_held_by_metric(&r->state))
+        j->verdict = OUTCOME_HOLDS;
+    return q;
+}
+
+static void outcomes_write(struct jsonw *w, const struct rollout *r,
+                           const struct rollout_live_status *live)
+{
+    jsonw_put_array(w, "outcomes");
+    for (size_t i = 0; i < r->plan.n_gates; i++) {
+        struct outcome_judgement j;
+        if (r->plan.gates[i].kind != ROLLOUT_METRIC)
+            continue;
+        struct outcome_question q = judge(r, i, live, &j);
+        outcome_write_json(w, live->outcomes, &q, &j);
+    }
+    jsonw_array_end(w);
+}
+
 static void gates_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
-                        struct span report, struct arena *arena)
+                        const struct rollout_live_status *live, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault error;
     const struct jdoc *answers = NULL;
-    if (jdoc_read(report, arena, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT) {
+    if (jdoc_read(live->report, arena, &doc, &error) == ERR_OK && doc->type == JDOC_OBJECT) {
         copy_member(w, doc, "bake_left_ms");
         answers = jdoc_get(doc, "gates");
     }
@@ -313,7 +343,14 @@ static void gates_write(struct jsonw *w, const struct rest_call *call, const str
         jsonw_object(w);
         jsonw_put_text_if_set(w, "gate", span_text(rollout_gate_name(g.kind)));
         rollout_gate_write_json(w, &g);
-        if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
+        jsonw_put_bool_if_set(w, "always", g.metric.always);
+        if (g.kind == ROLLOUT_METRIC && !call->dry_run) {
+            struct outcome_judgement j;
+            judge(r, i - ROLLOUT_BUILTIN_GATES, live, &j);
+            jsonw_put_string(w, "verdict",
+                             rollout_verdict_name(rollout_metric_gate_result(&j).verdict));
+            jsonw_put_string(w, "why", j.why);
+        } else if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
             copy_member(w, &answers->items[i], "verdict");
             rollout_write_redacted_reason(w, call, "why", jdoc_get_text(&answers->items[i], "why"),
                                           arena);
@@ -374,7 +411,9 @@ void rest_respond_with_rollout(const struct rest_call *call, const struct rollou
     if (live->n_regions)
         regions_write(w, live);
     roster_write(w, &r->state.roster);
-    gates_write(w, call, r, live->report, arena);
+    gates_write(w, call, r, live, arena);
+    if (rollout_count_metrics(&r->plan) && !call->dry_run)
+        outcomes_write(w, r, live);
     log_write(w, call, &r->state, arena);
     http_finish_json_response(w, live->status, arena, out);
 }

@@ -13,7 +13,7 @@
 bool change_is_way_parameter(struct span name)
 {
     return span_is(name, "as") || span_is(name, "title") || span_is(name, "if_plan") ||
-           span_is(name, "parts") || span_is(name, "emergency");
+           span_is(name, "parts") || span_is(name, "emergency") || span_is(name, "watch");
 }
 
 enum err change_read_way(struct change_set *c, struct span name, struct span value,
@@ -22,6 +22,13 @@ enum err change_read_way(struct change_set *c, struct span name, struct span val
     if (span_is(name, "if_plan")) {
         c->if_plan = value;
         return value.len ? ERR_OK : http_refuse(detail, ERR_BAD_REQUEST, "if_plan is empty");
+    }
+    if (span_is(name, "watch")) {
+        *detail = "give watch once, with the names of metrics separated by commas";
+        if (c->watch.len || !value.len)
+            return ERR_BAD_REQUEST;
+        c->watch = value;
+        return ERR_OK;
     }
     if (span_is(name, "emergency"))
         return emergency_read_reason(c, value, detail);
@@ -62,6 +69,8 @@ const char *change_check_way(const struct rest_call *call)
         return emergency_check_way(c);
     if (c->title.len && c->as != CHANGE_AS_DRAFT)
         return "title names a draft, so it needs as=draft";
+    if (c->watch.len && c->as != CHANGE_AS_ROLLOUT)
+        return "watch names the metrics of a rollout, so it needs as=rollout";
     if (c->as && c->in_parts)
         return "a draft or a rollout is one change, so it excludes parts=true";
     if (c->as && c->services)
@@ -229,6 +238,7 @@ enum err change_convert_request(struct rest_call *call, struct arena *arena, con
     c->is_planned = true;
     c->environment = environment.len ? environment : SPAN("default");
     c->log = planned->log;
+    c->watch = planned->watch;
     c->verb = planned->verb;
     c->promotion = planned->promotion;
     c->rename = planned->rename;

@@ -52,7 +52,7 @@ static enum err take_option(void *context, struct span name, struct span value)
     *a->detail =
         to ? "prune, local, confirm and force must be true or false"
            : "unknown query parameter; known are dry_run, as, title, if_plan, parts, prune, local, "
-             "confirm, force, now and emergency";
+             "confirm, force, now, watch and emergency";
     return to ? query_parse_bool(value, to) : ERR_BAD_REQUEST;
 }
 

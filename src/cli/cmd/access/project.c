@@ -7,6 +7,7 @@
 #include "cli/cmd/access/notify.h"
 #include "cli/cmd/access/project_key.h"
 #include "cli/cmd/access/project_leaver.h"
+#include "cli/cmd/access/project_metric.h"
 #include "cli/cmd/access/project_review.h"
 #include "cli/cmd/access/project_share.h"
 #include "cli/cmd/cluster/setup.h"
@@ -317,7 +318,7 @@ static const struct cli_verb project_verbs[] = {
       .options = { &opt_one_environment, &opt_secrets, &opt_from, &opt_backup_key,
                    &opt_backup_shares, &opt_config_file, &opt_backup_unencrypted, &opt_change_log,
                    &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout,
-                   &opt_wait, &opt_parts, &opt_emergency },
+                   &opt_wait, &opt_watch, &opt_parts, &opt_emergency },
       .risk = "The project gets these values.", .confirms = true },
     { "member add [PROJECT] USER", VERB_WRITES, run_member, .method = "POST",
       .path = "/v1/projects/$2/members", .body = "{user=$3, role=--as}",
@@ -355,6 +356,7 @@ static const struct cli_verb project_verbs[] = {
       .text = "revoke a key", .would = "revoke key $3 of project $2" },
     { "key list [PROJECT]", VERB_READS, run_list_part, .method = "GET", .path = "/v1/projects/$2",
       .names = { NAMES_PROJECT, .arg = 2 }, .print = project_print_keys, .text = "list the keys" },
+    PROJECT_METRIC_VERBS,
     PROJECT_SHARE_VERBS,
     PROJECT_NOTIFY_VERBS,
     { HISTORY_VERB("[PROJECT]"), .names = { NAMES_PROJECT, .arg = 1 } },

@@ -156,7 +156,7 @@ static const struct cli_verb apply_verbs[] = {
     { "FILE|DIR|-", VERB_WRITES, run_apply,
       .options = { &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force,
                    &opt_now, &opt_commit, &opt_plan, &opt_prune, &opt_draft, &opt_rollout,
-                   &opt_wait, &opt_parts, &opt_emergency },
+                   &opt_wait, &opt_watch, &opt_parts, &opt_emergency },
       .names = { .kind = NAMES_FULL } },
     { 0 },
 };

@@ -305,7 +305,7 @@ static const struct cli_verb draft_verbs[] = {
       .path = "/v1/drafts/#1:publish?confirm&force&revision", .print = print_draft, .patient = true,
       .text = "apply a draft's changes as one revision",
       .options = { &opt_show_revision, &opt_confirm, &opt_force, &opt_now, &opt_rollout,
-                   &opt_wait },
+                   &opt_wait, &opt_watch },
       .would = "publish draft $1" },
     { "schedule ID TIME", VERB_WRITES, .method = "POST",
       .path = "/v1/drafts/#1:schedule?force&revision", .body = "{at=$2, rollout}",

@@ -136,8 +136,8 @@ static const struct cli_option options[] = {
 static const struct cli_verb promote_verbs[] = {
     { "[KEY|PREFIX/...]", VERB_WRITES, run_promote, .names = { NAMES_CONFIG, .arg = 0 },
       .options = { options, options + 1, options + 2, options + 3, options + 4, options + 5,
-                   &opt_draft, &opt_rollout, &opt_wait, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_force, &opt_now, &opt_parts },
+                   &opt_draft, &opt_rollout, &opt_wait, &opt_watch, &opt_change_log, &opt_dry_run,
+                   &opt_confirm, &opt_force, &opt_now, &opt_parts },
       .risk = "This changes the target environment.", .confirms = true, .patient = true },
     { 0 },
 };

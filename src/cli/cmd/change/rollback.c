@@ -219,7 +219,7 @@ static const struct cli_verb rollback_verbs[] = {
       .names = { NAMES_CONFIG, .arg = 1 },
       .options = { &opt_prefix, &opt_everything, &opt_environment, &opt_change_log, &opt_dry_run,
                    &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
-                   &opt_parts, &opt_emergency } },
+                   &opt_watch, &opt_parts, &opt_emergency } },
     { 0 },
 };
 

@@ -93,6 +93,7 @@ static void print_status(const json_t *r)
     if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
             cli_print_rollout_event(r, json_array_get(log, i));
+        cli_print_rollout_outcomes(r);
         print_still_running(json_object_get(r, "still_running"));
         return;
     }
@@ -158,8 +159,15 @@ static void print_clients(const json_t *answer)
 
 /* ---- requests ---- */
 
+static int write_watch(const struct options *o, struct cli_request *r)
+{
+    path_query(&r->path, "watch", cli_watched_metrics(o, r->arena));
+    return EXIT_DONE;
+}
+
 static int write_plan(const struct options *o, struct cli_request *r)
 {
+    write_watch(o, r);
     return rollout_build_start_request(o, r->arena, &r->body);
 }
 
@@ -190,6 +198,7 @@ int cli_roll_out_draft(const struct options *o, struct arena *arena)
     int status = request_read(&sender, arena, &draft);
     sender.consistency = o->consistency;
     verb.method = "POST";
+    verb.prepare = write_watch;
     verb.path =
         o->dry_run ? "/v1/rollouts?dry_run=true&confirm&force" : "/v1/rollouts?confirm&force";
     verb.body = arena_format(arena, "{draft=%lld, draft_edit=%lld}", jsonr_get_integer(draft, "id"),
@@ -329,15 +338,15 @@ static const struct cli_verb rollout_verbs[] = {
       .method = "POST", .path = "/v1/rollouts?environment&dry_run&confirm&force",
       .prepare = write_plan,
       .text = "roll out a value; with --draft, roll out all changes of a draft",
-      .options = { &opt_environment, &opt_type,      &opt_flag,
-                   &opt_file,        &opt_of_draft,  &opt_waves,
-                   &opt_bake,        &opt_query,     &opt_min,
-                   &opt_max,         &opt_hook,      &opt_approvals,
-                   &opt_start_by,    &opt_hours,     &opt_beside,
-                   &opt_errors_max,  &opt_reporters, &opt_restarts_percent,
-                   &opt_away,        &opt_unhealthy, &opt_wait,
-                   &opt_change_log,  &opt_dry_run,   &opt_confirm,
-                   &opt_force } },
+      .options = { &opt_environment, &opt_type,       &opt_flag,
+                   &opt_file,        &opt_of_draft,   &opt_waves,
+                   &opt_bake,        &opt_query,      &opt_min,
+                   &opt_max,         &opt_hook,       &opt_approvals,
+                   &opt_start_by,    &opt_hours,      &opt_beside,
+                   &opt_errors_max,  &opt_reporters,  &opt_restarts_percent,
+                   &opt_away,        &opt_unhealthy,  &opt_wait,
+                   &opt_watch,       &opt_change_log, &opt_dry_run,
+                   &opt_confirm,     &opt_force } },
     { "list", VERB_READS, .names = { NAMES_FULL, .keeps = project_has_rollout }, .method = "GET",
       .path = "/v1/rollouts?state&limit", .print = print_list,
       .text = "list rollouts, newest first", .options = { &opt_state, &opt_limit } },

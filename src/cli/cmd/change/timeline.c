@@ -352,7 +352,7 @@ static const struct cli_verb undo_verbs[] = {
     { "REVISION|TIME [PREFIX]", VERB_WRITES, run_undo, .names = { NAMES_ANY, .arg = 1 },
       .options = { &opt_timeline_environment, &opt_timeline_kind, &opt_change_log, &opt_dry_run,
                    &opt_confirm, &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
-                   &opt_parts, &opt_emergency } },
+                   &opt_watch, &opt_parts, &opt_emergency } },
     { 0 },
 };
 

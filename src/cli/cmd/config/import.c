@@ -195,7 +195,7 @@ static const struct cli_verb import_verbs[] = {
       .options = { &opt_import_format, &opt_select, &opt_nested, &opt_numbers_as_text,
                    &opt_references_as_text, &opt_environment, &opt_below, &opt_replace,
                    &opt_partial, &opt_parts, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait } },
+                   &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait, &opt_watch } },
     { "postgres URL", VERB_WRITES, import_from_external_system,
       .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
               "--source-query",

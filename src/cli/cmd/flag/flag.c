@@ -576,7 +576,7 @@ static const struct cli_option
                        .text = "compare this attribute with such values as a version" };
 
 #define WRITE_OPTIONS                                                                              \
-    &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait
+    &opt_environment, &opt_change_log, &opt_now, &opt_draft, &opt_rollout, &opt_wait, &opt_watch
 
 static const struct cli_verb flag_verbs[] = {
     { "list [PREFIX]", VERB_READS, run_list, .names = { NAMES_FLAG, .arg = 1, .or_all = true },
@@ -628,7 +628,7 @@ static const struct cli_verb flag_verbs[] = {
       .text = "restore earlier flag definitions; v3 means version 3, 1h one hour ago, "
               "and NAME alone the previous version",
       .options = { &opt_name_prefix, &opt_environment, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait,
+                   &opt_delete_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait, &opt_watch,
                    &opt_emergency } },
     { "export [PREFIX]", VERB_READS, cli_run_flag_export_command,
       .names = { NAMES_FLAG, .arg = 1, .or_all = true },

@@ -408,9 +408,15 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
             return refuse(out, ERR_GUARD_ROLLOUT,
                           "a guard sets the plan for these keys: only gates can be added");
     }
+    for (struct span rest = s->set->watch; rest.len && !why;)
+        why = rollout_watch_metric(p, span_cut(&rest, ','), arena);
     if (why)
         return refuse(out, ERR_BAD_REQUEST, why);
-    return !p->guarded || fixed || meets_minimum(s, kv, arena, out);
+    /* A metric that always watches may have no wave to judge, so it satisfies no guard. */
+    if (p->guarded && !fixed && !meets_minimum(s, kv, arena, out))
+        return false;
+    why = rollout_copy_metrics(p, kv, arena);
+    return !why || refuse(out, ERR_ROLLOUT_GATE, why);
 }
 
 static void check_free_slot(const struct config_callbacks *callbacks, struct change_outcome *out)
@@ -641,6 +647,7 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
             return "the old and new definitions of its flags have more than 1 MiB together";
     }
     const char *why = check_prerequisites(s, kv, arena);
+    why = why ? why : rollout_check_comparisons(p, mixes, arena);
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 

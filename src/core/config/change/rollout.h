@@ -35,6 +35,15 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
 const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
                                     struct arena *arena, struct kv_txn *out);
 
+/* These three are steps of a start (rollout_metrics.c), and return an error message or NULL. The
+ * first adds a gate for a metric, unless the plan has one. The second adds the metrics that always
+ * watch, and gives each gate its definition. The third needs the final waves, and for each change
+ * its flag's mixed definition or an empty span. */
+const char *rollout_watch_metric(struct rollout_plan *p, struct span name, struct arena *arena);
+const char *rollout_copy_metrics(struct rollout_plan *p, const struct kv *kv, struct arena *arena);
+const char *rollout_check_comparisons(const struct rollout_plan *p, const struct span *mixes,
+                                      struct arena *arena);
+
 /* Builds the transaction that moves a rollout to its next state. A step that gives more clients the
  * new values is authorized through the callbacks, which must act as the user who started the
  * rollout. Only such a step can fail. Returns an error message, or NULL. */

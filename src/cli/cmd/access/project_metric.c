@@ -1,0 +1,101 @@
+/* `confman project metric`: the outcomes that rollouts can watch. */
+#include "cli/cmd/access/project_metric.h"
+#include <math.h>
+#include <stdlib.h>
+#include "cli/cmd/cmd.h"
+#include "cli/message.h"
+#include "cli/table.h"
+
+const struct cli_option
+    opt_metric_rate = { "rate", OPTION_FLAG, .excludes = "mean above",
+                        .text = "each value is 1 or 0, such as failed or not" },
+    opt_metric_mean = { "mean", OPTION_FLAG, .excludes = "above",
+                        .text = "compare the mean of the values" },
+    opt_metric_above = { "above", OPTION_TEXT, "NUMBER",
+                         .text = "compare the share of the values above this, as for latencies" },
+    opt_metric_margin = { "margin", OPTION_TEXT, "NUMBER",
+                          .text = "the harm that matters; 0.5% is a rise from 1% to 1.5%, and a "
+                                  "mean's margin is in the unit of its values" },
+    opt_metric_higher = { "higher-is-better", OPTION_FLAG,
+                          .text = "a fall is harm (default: a rise is)" },
+    opt_metric_always = { "always", OPTION_FLAG, .excludes = "always-in no-always",
+                          .text = "watch every rollout of the project (default: unchanged)" },
+    opt_metric_always_in = { "always-in", OPTION_TEXT, "ENVIRONMENT,...", .excludes = "no-always",
+                             .text = "watch every rollout that reaches these environments" },
+    opt_metric_no_always = { "no-always", OPTION_FLAG, .always = true,
+                             .text = "watch only the rollouts that name it with --watch" };
+
+/* Writes a number, which may be a percentage if `of_one`. Returns false for anything else. */
+static bool put_number(struct jsonw *w, const char *name, const char *text, bool of_one)
+{
+    char *end, digits[32];
+    double value = strtod(text, &end);
+    bool is_percent = of_one && strcmp(end, "%") == 0;
+    snprintf(digits, sizeof(digits), "%.15g", is_percent ? value / 100 : value);
+    jsonw_put_raw(w, name, span_text(digits));
+    return end != text && (!*end || is_percent) && isfinite(value);
+}
+
+int cli_write_metric(const struct options *o, struct cli_request *r)
+{
+    const char *above = option_text(o, "above"), *margin = option_text(o, "margin");
+    bool is_mean = option_flag(o, "mean");
+    struct jsonw w = { .out = &r->body };
+    if (!margin || !(above || is_mean || option_flag(o, "rate")))
+        return cli_error(EXIT_USAGE, "project metric set: give --rate, --mean or --above NUMBER, "
+                                     "and the harm that matters, as in --rate --margin 0.5%%");
+    jsonw_object(&w);
+    jsonw_put_string(&w, "name", o->args[o->n_args - 1]);
+    jsonw_put_string(&w, "kind", above ? "share" : is_mean ? "mean" : "rate");
+    if (above && !put_number(&w, "limit", above, false))
+        return cli_error(EXIT_USAGE, "project metric set: --above takes a number, such as 300");
+    if (!put_number(&w, "margin", margin, !is_mean))
+        return cli_error(EXIT_USAGE, "project metric set: --margin takes %s",
+                         is_mean ? "a number in the unit of a mean's values, and no percentage"
+                                 : "a percentage such as 0.5%, or a fraction such as 0.005");
+    if (option_flag(o, "higher-is-better"))
+        jsonw_put_string(&w, "better", "higher");
+    if (option_given(o, "always-in")) {
+        jsonw_name(&w, "always");
+        cli_words(&w, option_text(o, "always-in"));
+    } else if (option_given(o, "always") || option_given(o, "no-always")) {
+        jsonw_put_bool(&w, "always", option_flag(o, "always"));
+    }
+    jsonw_object_end(&w);
+    return EXIT_DONE;
+}
+
+static void metric_cells(struct table *t, const json_t *m)
+{
+    const json_t *limit = json_object_get(m, "limit"), *always = json_object_get(m, "always");
+    double margin = json_number_value(json_object_get(m, "margin"));
+    bool is_mean = span_is(jsonr_get_text(m, "kind"), "mean");
+    if (limit)
+        table_add_cell(t, "share above %.15g", json_number_value(limit));
+    else
+        table_add_bytes_cell(t, jsonr_get_text(m, "kind"));
+    table_add_cell(t, "%.12g%s", is_mean ? margin : margin * 100, is_mean ? "" : "%");
+    if (json_is_array(always))
+        table_add_list_cell(t, always);
+    else
+        table_add_cell(t, "%s", json_is_true(always) ? "everywhere" : "-");
+}
+
+static const struct column columns[] = {
+    { "METRIC", "%s", .field = "name" },
+    { "KIND", .pipe = "\t%s" },
+    { "BETTER", "\t%s", .field = "better", .otherwise = "lower" },
+    { "MARGIN", .pipe = "\t%s" },
+    { "ALWAYS", .pipe = "\t%s" },
+    { 0 },
+};
+
+void cli_print_metric(const json_t *metric)
+{
+    table_print_single_row(columns, metric, metric_cells);
+}
+
+void cli_print_metrics(const json_t *answer)
+{
+    table_print(columns, NULL, json_object_get(answer, "metrics"), metric_cells);
+}
