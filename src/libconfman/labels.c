@@ -2,6 +2,7 @@
  * this client gets a change. It is sent with every request. */
 #include <stdlib.h>
 #include "libconfman/confman_int.h"
+#include "libconfman/run_labels.h"
 #include "wire/protobuf/protobuf.h"
 
 static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./~";
@@ -76,4 +77,29 @@ bool labels_merge_from_server(struct confman *c, struct span more)
     if (!fits(buf_all(&c->labels)))
         c->labels.len = before;
     return c->labels.len > before;
+}
+
+static bool describes_unit(struct span name)
+{
+    return !span_is(name, "boot_id") && !span_is(name, "restarts") && !span_is(name, "passive") &&
+           !span_starts(name, SPAN("run.")) && name.len + SPAN("run.").len <= NAME_MAX_BYTES;
+}
+
+void labels_for_program(struct confman *c, struct buf *list)
+{
+    size_t n = 0;
+    for (size_t i = 0; i < list->len; i++)
+        n += list->data[i] == ',' || list->data[i] == '\n';
+    monitor_enter(c->monitor);
+    struct span rest = buf_all(&c->labels), name = SPAN("client"), value = span_cut(&rest, ';');
+    while (name.len && n < LABELS_MAX / 2 && list->len < LABELS_BYTES_MAX / 4) {
+        if (describes_unit(name) && value.len && value.len <= NAME_MAX_BYTES) {
+            buf_format(list, "%srun.%.*s=%.*s", list->len ? "," : "", SPAN_ARG(name),
+                       SPAN_ARG(value));
+            n++;
+        }
+        value = http_trim(span_cut(&rest, ';'));
+        name = span_cut(&value, '=');
+    }
+    monitor_leave(c->monitor);
 }

@@ -226,6 +226,7 @@ REST = [
     *of_rest("SEGMENTS", "GET HEAD", "/v1/segments?" + E, None, READ),
     *of_rest("SEGMENT", "GET HEAD", "/v1/segments/{t}?history=true&" + E, None, READ),
     *of_rest("FLAG_USAGE", "POST", "/v1/flag-usage?" + E, dict(counts=dict(none=1)), KNOWN),
+    *of_rest("OUTCOMES", "POST", "/v1/outcomes?" + E, {}, KNOWN),
     *of_rest("OFREP_ONE", "POST", "/ofrep/v1/evaluate/flags/{t}?" + E, {}, READ, FLAG_PUT),
     *of_rest("OFREP_ALL", "POST", "/ofrep/v1/evaluate/flags?" + E, {}, READ),
     *of_rest("OFREP_EVENTS", "GET", "/ofrep/v1/events?" + E, None, ROOT_ONLY),
@@ -808,7 +809,7 @@ class Selection:
 # The row of ROLLOUTS is a dry run. Renewals of leases and sessions do not enter the log.
 READS_BY_POST = Selection(
     rest="(SCHEMA|DIRECTORY):POST FLAG_(EVALUATE|EXPLAIN|USAGE) OFREP_.* SAY ROLLOUTS:POST "
-         "LOCK_RENEW",
+         "LOCK_RENEW OUTCOMES",
     etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
          "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
     vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "
@@ -855,7 +856,7 @@ NOT_RATE_LIMITED = Selection(
 NO_PREFIX = Selection(
     etcd=".*", xds=".*",
     rest="KEYS? DIRECTOR.* REGIONS_ACTION FIGURES CAN_I WHO_CAN PROJECTS FLAG_USAGE ROTATIONS "
-         "ISSUERS LOCKS",
+         "ISSUERS LOCKS OUTCOMES",
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS "
@@ -871,6 +872,7 @@ STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
 # everything but secrets, users and Consul's keys, which are served from the member's own state.
 WITHOUT_QUORUM = Selection(
     rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT "
+         "OUTCOMES "
          "MESH_CERTIFICATE SCHEMA:POST (?!CAN_I|WHO_CAN|SECRET|USER|ROLE|ACCOUNT|SINK|DATABASE|"
          "LOCK|ROTATION|SETTINGS_|SNAPSHOT|STATE).*:GET "
          "REGION.* CONFLICT",   # refused at once, since the cluster is not a region

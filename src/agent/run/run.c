@@ -32,6 +32,7 @@
 #include "io/loop/loop.h"
 #include "io/process/process.h"
 #include "libconfman/confman.h"
+#include "libconfman/run_labels.h"
 
 enum {
     TOKEN_CHECK_MS = 1000,
@@ -260,6 +261,28 @@ static void forget_started_variables(struct running *r)
     buf_reset(&r->started_variables);
 }
 
+/* The outcomes that the program tracks count for this client, which is the one that gets a
+ * rollout's values. So the program's SDK must know its labels. */
+static char **program_environment(struct running *r, struct arena *arena)
+{
+    static const char name[] = "CONFMAN_LABELS=";
+    char **given = rendered_environment(&r->now, arena);
+    size_t n = 0, k = 0;
+    struct buf list;
+    while (given[n])
+        n++;
+    char **out = ARENA_ARRAY(arena, char *, n + 2);
+    buf_open(&list, &cli_heap);
+    for (size_t i = 0; i < n; i++)
+        if (strncmp(given[i], name, strlen(name)) == 0)
+            buf_text(&list, given[i] + strlen(name));
+        else
+            out[k++] = given[i];
+    labels_for_program(r->client, &list);
+    out[k] = arena_text(arena, ARENA_JOIN(arena, span_text(name), arena_take(arena, &list)));
+    return out;
+}
+
 static int start(struct running *r)
 {
     struct arena arena;
@@ -268,7 +291,7 @@ static int start(struct running *r)
     forget_started_variables(r);
     buf_span(&r->started_variables, buf_all(&r->now.variables));
     arena_open(&arena, &cli_heap);
-    enum err e = r->o->command ? process_spawn(r->o->command, rendered_environment(&r->now, &arena),
+    enum err e = r->o->command ? process_spawn(r->o->command, program_environment(r, &arena),
                                                &r->child)
                                : ERR_OK;
     arena_close(&arena);

@@ -115,6 +115,21 @@ struct span rollout_build_client_labels(struct span client, struct span instance
     return arena_take(arena, &b);
 }
 
+struct span rollout_labels_of_runner(struct span labels, struct arena *arena)
+{
+    struct span name, value, plain;
+    struct buf b;
+    if (!rollout_get_label(labels, SPAN("run.client")).len)
+        return SPAN_NONE;
+    buf_open(&b, arena->alloc);
+    for (struct span rest = labels; next_label(&rest, &name, &value);)
+        if (span_starts(name, SPAN("run.")) && http_decode(value, false, arena, &plain) == ERR_OK)
+            add_label(&b, span_from(name, SPAN("run.").len), plain);
+    while (next_label(&labels, &name, &value))
+        add_label(&b, name, value);
+    return arena_take(arena, &b);
+}
+
 struct span rollout_labels_to_json(struct span labels, struct arena *arena)
 {
     struct span name, value;

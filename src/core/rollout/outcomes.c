@@ -80,14 +80,8 @@ static int64_t effective_share(int64_t share, struct span hash, struct arena *ar
 struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_waves, struct span hash,
                                      struct arena *arena)
 {
-    int64_t share = 0;
+    int64_t share = rollout_wave_comparison(p, n_waves).share;
     struct buf b;
-    for (const struct rollout_wave *w = p->waves; w < p->waves + n_waves; w++)
-        if (w->flags && !(w->where && w->where->n) &&
-            rollout_wave_target_fraction_of_users(w) > share)
-            share = rollout_wave_target_fraction_of_users(w);
-    if (!share || 2 * share > ROLLOUT_SHARE_SCALE)
-        return SPAN_NONE;
     long long control = effective_share(share, hash, arena);
     buf_open(&b, arena->alloc);
     buf_format(&b,
@@ -96,7 +90,7 @@ struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_wave
                "\"targeting\":{\"if\":[{\"!\":[{\"var\":\"targetingKey\"}]},\"none\",",
                SPAN_ARG(hash));
     for (const struct rollout_wave *w = p->waves; w < p->waves + n_waves; w++)
-        if (w->flags && w->where && w->where->n) {
+        if (w->flags && w->where) {
             rollout_write_wave_rule(p, &(struct rollout_wave){ .where = w->where }, &b);
             buf_text(&b, ",\"none\",");
         }
@@ -106,4 +100,21 @@ struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_wave
         &b, ",{\"var\":\"targetingKey\"}]},[\"new\",%lld],[\"none\",%lld],[\"control\",%lld]]}]}}",
         (long long)share, ROLLOUT_SHARE_SCALE - share - control, control);
     return arena_take(arena, &b);
+}
+
+size_t rollout_reporter_hosts(const struct rollout *r, struct span labels, struct span region,
+                              struct arena *arena, struct outcome_host out[ROLLOUT_REPORTER_HOSTS])
+{
+    struct span both[ROLLOUT_REPORTER_HOSTS] = { rollout_labels_of_runner(labels, arena), labels };
+    size_t n = 0;
+    for (size_t i = 0; i < ROLLOUT_REPORTER_HOSTS; i++) {
+        struct rollout_client_bucket b = rollout_compute_client_bucket(&r->plan, both[i], region);
+        if (!both[i].len || (n && out[0].bucket == b.bucket))
+            continue;
+        out[n++] = (struct outcome_host){
+            b.bucket, rollout_application_id(rollout_get_label(both[i], SPAN("client"))), b.waves,
+            rollout_first_wave_for_client(&r->state, b) > 0
+        };
+    }
+    return n;
 }

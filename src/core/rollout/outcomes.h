@@ -20,6 +20,13 @@ struct span rollout_flag_hash(struct span key, struct span mixed, struct arena *
 /* Returns a flag definition, independent of its name, with three variants: "new" for the users whom
  * a percentage of the first n_waves waves selects, "control" for an equal share from the other end
  * of the hash range, and "none" for the rest and for those with the attributes of such a wave. The
- * result is empty if the share is 0 or above a half. `hash` comes from rollout_flag_hash. */
+ * wave must compare users. `hash` comes from rollout_flag_hash. */
 struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_waves, struct span hash,
                                      struct arena *arena);
+
+enum { ROLLOUT_REPORTER_HOSTS = 2 };
+/* Finds the client groups for which a process with these labels reports, and returns their number.
+ * One is its own. Under `confman run` there is also the group of that process, whose labels it has
+ * inherited with the prefix "run.". Either may be the one that reads the configs. */
+size_t rollout_reporter_hosts(const struct rollout *r, struct span labels, struct span region,
+                              struct arena *arena, struct outcome_host out[ROLLOUT_REPORTER_HOSTS]);

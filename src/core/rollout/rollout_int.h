@@ -25,6 +25,8 @@ bool rollout_label_name_valid(struct span name);
 void rollout_append_client_label_if_missing(struct span labels, struct span name, struct span value,
                                             size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
+/* Returns the labels of the `confman run` that has started a client, or an empty span. */
+struct span rollout_labels_of_runner(struct span labels, struct arena *arena);
 bool rollout_time_window_is_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */

@@ -195,7 +195,7 @@ static void on_census_done(void *context)
                                 .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop),
                                 .region = regions_local_name(n->machine.regions) };
-    struct rollout_state next;
+    struct rollout_state next = { .phase = ROLLOUT_GOING };
     if (r && !d->home) {
         rollout_propose_report_for_local_region(n, r, &d->memory, &f);
     } else if (r &&
@@ -222,6 +222,8 @@ static void on_census_done(void *context)
         query_gates(d, r, &f);
         warn_overdue(d, r);
     }
+    if (r)
+        outcomes_store(n, r, f.census, next.phase >= ROLLOUT_DONE);
     loop_timer_set(n->loop, &d->timer,
                    f.now_ms + n->params.rollout_step_ms + (int64_t)f.census->n / CLIENTS_PER_MS);
     client_census_close(&d->census);

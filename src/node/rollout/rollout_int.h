@@ -1,8 +1,10 @@
 /* rollout_int: internals of the rollout module. */
 #pragma once
+#include "api/rest/change/outcomes.h"
 #include "api/rest/change/rollout.h"
 #include "base/check.h"
 #include "core/region/table/table.h"
+#include "core/rollout/outcomes.h"
 #include "node/audit/audit.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
@@ -33,6 +35,9 @@ struct rollouts {
      * conflict (conflicts.c). True if a scan has found none, so that it need not be repeated. */
     bool conflicts_checked;
     bool ended;
+    struct watched_rollout *watched;
+    struct map processes[2]; /* the latest reports of each process; the recent processes first */
+    struct buf batch;        /* the reports that the other members have yet to get */
 };
 
 /* ---- clients.c ---- */
@@ -119,5 +124,42 @@ void rollout_propose_report_for_local_region(struct node *n, const struct rollou
                                              struct rollout_leader_state *leader,
                                              const struct rollout_inputs *inputs);
 void rollout_delete_old_region_reports(struct node *n);
+
+/* ---- tallies.c ---- */
+
+/* What a member keeps for an active rollout that watches metrics. */
+struct watched_rollout {
+    struct watched_rollout *next;
+    int64_t id, written_ms;
+    struct outcome_tally *tally; /* NULL while it equals the stored record */
+    /* The flag that sorts users into groups, as of this revision of the rollout's state. */
+    int64_t state_revision;
+    struct arena arena;
+    const struct flag *flag;
+    struct span definition, compiled;
+};
+struct watched_rollout *outcomes_of_rollout(struct node *n, int64_t id);
+void outcomes_forget(struct node *n, const struct rollout_set *except); /* which may be NULL */
+
+/* Where some cells of a report belong. */
+struct outcome_entry {
+    int64_t id;
+    size_t gate, wave;
+    enum outcome_group group;
+    const struct outcome_host *host; /* NULL for users */
+};
+void outcomes_encode_entry(const struct outcome_entry *e, const struct report_cell *cells, size_t n,
+                           struct buf *out);
+/* Adds a report's entries on all members. Returns false if it is a repeat, which a report with the
+ * process 0 never is. */
+bool outcomes_add_report(struct node *n, uint64_t process, uint64_t sequence, struct span entries);
+bool outcomes_send_batch(struct node *n);
+void outcomes_on_frame(struct node *n, struct span reports);
+void outcomes_on_key_changed(struct node *n, struct span key);
+/* Writes the leader's tally if that is due. If this step `ends` the rollout, the counts stay as
+ * they were judged, and only the history is completed. */
+void outcomes_store(struct node *n, const struct rollout *r, const struct rollout_census *census,
+                    bool ends);
+void outcomes_delete_old_records(struct node *n);
 
 /* ---- calls.c ---- */
