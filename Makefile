@@ -137,6 +137,10 @@ $O/bare_push: $(filter $O/src/base/%,$(OBJ)) $(call runner,perf/bare_push) ; $(L
 # Raft alone, with nothing else that could go wrong.
 $O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(LINK)
 $O/sim_raft: $(call runner,sim/raft)
+# The judges of a rollout's outcomes, on made-up traffic.
+OUTCOME_OF = base wire/jdoc wire/json core/outcome
+$O/sim_outcome: $(filter $(OUTCOME_OF:%=$O/src/%/%),$(OBJ)) ; $(LINK) $(LIBS)
+$O/sim_outcome: $(call runner,sim/outcome)
 # Whole regions: the state machine over a list in Raft's place.
 REGION_OF = base wire/hcl wire/jdoc wire/json wire/protobuf \
             $(addprefix core/,account alarm arrival auth bearer env flag flagset journal keys kv \
@@ -303,7 +307,9 @@ soak: all
 	@tools/deps.sh soak
 	@tests/formal/run
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/sim_raft build/asan/sim_world
-	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region build/release/sim_federation
+	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region build/release/sim_federation \
+		build/release/sim_outcome
+	@build/release/sim_outcome --seeds 1000
 	@build/release/sim_region --seeds 10000
 	@build/release/sim_federation --first $$(date +%s) --seconds $(or $(SECONDS),600)
 	@tests/sim/soak.sh $(or $(SECONDS),600)

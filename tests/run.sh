@@ -92,6 +92,7 @@ stage_test() {
         simulate quick sim_raft --seeds 20
         simulate quick sim_world --seeds 3
         simulate quick sim_region --seeds 20
+        simulate quick sim_outcome --seeds 10
     } &
     in_memory step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 7)) \
         -m 'not check and not soak'
@@ -197,6 +198,7 @@ stage_conformance() {
     step on_etcd env CONFMAN_TARGET=etcd $pytest -m 'not cluster and not soak'
     step clients tools/clients.sh
     step sink_peers tests/sink/peers.sh
+    step build_outcome $make MODE=release build/release/sim_outcome
     for script in etcd/packaged flags/openfeature vault/node_vault pipeline/mcp_clients \
         access/node_issuer consul/patroni_consul services/failover_postgres vault/vault_hvac \
         consul/nomad flags/flag_suite flags/flagd_export \
@@ -209,7 +211,7 @@ stage_conformance() {
         vault/vault_terraform consul/consul_terraform vault/ansible_modules \
         vault/vault_database_clients services/agent_consul \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
-        access/kubernetes_tokens notify/judged_messages \
+        access/kubernetes_tokens notify/judged_messages sim/outcome/gbstats_differ \
         cluster/release_differ vault/import_differential secrets/database_history \
         secrets/database_mariadb \
         secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do

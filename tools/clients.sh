@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs programs that use Consul's, Vault's or Eureka's API, S3 and database servers, and
+# Installs programs that use Consul's, Vault's or Eureka's API, S3 and database servers, gbstats and
 # validators of chat messages, for `make conformance`: into build/clients, from conda-forge, by Go
 # and by pip. Silent and quick when all is there.
 # What cannot be installed here is named, and its tests are left out.
@@ -111,6 +111,14 @@ if [ ! -d "$to/hvac-2.4.0/needs" ]; then
         pip install -q --target "$to/hvac-2.4.0/needs" parameterized pyhcl packaging pytest
     } >"$to/log" 2>&1; then
         echo "clients: no hvac source"
+    fi
+fi
+if [ ! -d "$to/gbstats/gbstats" ]; then
+    echo "clients: installing gbstats"
+    if ! command -v pip >/dev/null ||
+        ! pip --python /usr/bin/python3 install -q --no-compile --target "$to/gbstats" \
+            gbstats==0.8.0 >"$to/log" 2>&1; then
+        echo "clients: no gbstats"
     fi
 fi
 if [ ! -d "$to/messages/blockkit" ]; then

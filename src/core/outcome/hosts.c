@@ -8,7 +8,9 @@ enum {
     CLEAR = 4,          /* standard errors of harm that roll back */
     SURE = 2,           /* standard errors by which harm must be below the limit to pass */
     PAST_NOISE = 3,     /* standard errors of the past that raise that limit above the margin */
+    SMALL_SIDE = 500,   /* fewer outcomes may have missed the rare values */
     RATIO_MAX = 10,
+    GROWTH_MAX = 3,
 };
 enum { UNCHANGED = 1, JUST_CHANGED = 2, CHANGED_EARLIER = 4, CHANGED = 6 };
 
@@ -28,6 +30,7 @@ struct side {
     struct outcome_cell now;
     int64_t past_count;
     double past, past_variance;
+    double noise; /* the variance of the mean of `now` */
 };
 struct comparison {
     struct side changed, others;
@@ -92,14 +95,16 @@ static struct side sum_side(const struct judge *c, int roles)
         struct outcome_figure own = outcome_figure_of(past_of(c, r));
         double n = (double)r->now.count;
         double lent = p.variance / (p.variance + p.spread * (double)own.count);
+        double pull = lent * (p.mean - own.mean); /* an error, if the host really is unusual */
         outcome_cell_add(&s.now, r->now);
         s.past_count += own.count;
-        s.past += n * (own.mean + lent * (p.mean - own.mean));
-        s.past_variance += n * n * lent * p.spread;
+        s.past += n * (own.mean + pull);
+        s.past_variance += n * n * (lent * p.spread + (own.count ? pull * pull : 0));
         shared += n * lent * lent * p.variance / fmax((double)p.all.count, 1);
         borrowed = fmax(borrowed, own.count ? 0 : (double)p.all.count);
     }
     double n = fmax((double)s.now.count, 1);
+    s.noise = fmax(variance_of(c->metric, s.now), n < SMALL_SIDE ? everybody.variance : 0) / n;
     s.past /= n;
     s.past_variance = s.past_variance / (n * n) + shared / n;
     s.past_count = (int64_t)fmax((double)s.past_count, borrowed);
@@ -118,7 +123,7 @@ static struct comparison compare(const struct judge *c, int changed, int others)
     struct comparison r = { .changed = sum_side(c, changed), .others = sum_side(c, others) };
     struct outcome_figure now = outcome_figure_of(r.changed.now);
     r.expected = r.changed.past;
-    r.shrinking = variance_of(m, r.changed.now) / fmax((double)now.count, 1);
+    r.shrinking = r.changed.noise;
     r.staying = r.changed.past_variance;
     if (r.others.now.count) {
         /* A general change may add to all hosts or multiply them. Expect the worse of the two. */
@@ -128,8 +133,11 @@ static struct comparison compare(const struct judge *c, int changed, int others)
         double factor = outcome_sign(m) * move > 0 ? fmax(ratio, 1) : fmin(ratio, 1);
         r.expected += factor * move;
         factor = fmax(factor, 1);
-        r.shrinking += factor * factor * variance_of(m, r.others.now) / (double)r.others.now.count;
+        r.shrinking += factor * factor * r.others.noise;
         r.staying += factor * factor * r.others.past_variance;
+        /* What multiplies the past also multiplies its error. */
+        double growth = level(m, r.others.past + move) / fmax(level(m, r.others.past), m->margin);
+        r.staying *= pow(fmin(fmax(growth, 1), GROWTH_MAX), 2);
     }
     if (m->kind != OUTCOME_MEAN)
         r.expected = fmin(fmax(r.expected, 0), 1);
