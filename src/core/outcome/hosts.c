@@ -257,7 +257,7 @@ void outcome_judge_past(const struct outcome_series *s, const struct outcome_que
     struct judge c = open_judge(s, q);
     struct pool p = s->rows.n ? pool_past(&c, c.rows, c.end) : (struct pool){ 0 };
     double n = (double)p.all.count, precision = m->margin / PAST_PRECISION;
-    if (!n) {
+    if (!p.all.count) {
         outcome_say(j, OUTCOME_PENDING,
                     " has no outcomes yet: the applications that read these configs must track it");
         return;

@@ -1,4 +1,4 @@
-/* Tests metrics, the tally and the judges' sentences. tests/sim/outcome measures the error rates. */
+/* Tests metrics, the tally and the sentences. tests/sim/outcome measures the error rates. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/prng.h"

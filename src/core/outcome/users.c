@@ -73,7 +73,7 @@ static bool hold_if_sizes_differ(const struct outcome_cell cells[][OUTCOME_BUCKE
         }
         variance += fmax((squares * OUTCOME_BUCKETS - n[g] * n[g]) / (OUTCOME_BUCKETS - 1), n[g]);
     }
-    if (!variance || fabs(n[0] - n[1]) <= (width(n[0] + n[1], error_rate) + 1) * sqrt(variance))
+    if (variance == 0 || fabs(n[0] - n[1]) <= (width(n[0] + n[1], error_rate) + 1) * sqrt(variance))
         return false;
     outcome_say(j, OUTCOME_HOLDS, ": the groups should report equally often%s; check whether %s",
                 when,
@@ -146,7 +146,7 @@ void outcome_judge_users(const struct outcome_series *s, const struct outcome_qu
     double error_rate = ERROR_RATE / (double)(q->n_metrics ? q->n_metrics : 1), worst = INFINITY;
     j->with_new = outcome_figure_of(g[OUTCOME_NEW].all);
     j->control = outcome_figure_of(g[OUTCOME_CONTROL].all);
-    if (!g[0].n && !g[1].n) {
+    if (!j->with_new.count && !j->control.count) {
         outcome_say(j, OUTCOME_PENDING,
                     " has no outcomes yet: an application must track it for the users of this "
                     "wave; `rollout next` widens the wave");

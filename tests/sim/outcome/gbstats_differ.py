@@ -2,8 +2,8 @@
 `make conformance` runs it, after tools/clients.sh and `make build/release/sim_outcome`.
 
 gbstats has only the two-sided sequence, and only the variance over events. So the buckets here are
-all alike, which makes the variance over events the larger one. The one-sided sequence differs by one
-term: it has ln(1 + y) where the two-sided one has ln(y).
+all alike, which makes the variance over events the larger one. The one-sided sequence differs by
+one term: it has ln(1 + y) where the two-sided one has ln(y).
 """
 import importlib
 import math

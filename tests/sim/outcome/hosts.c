@@ -23,7 +23,8 @@ static void report(struct run *r, struct host *hosts, int wave)
     for (int i = 0; i < s->hosts; i++) {
         struct outcome_host h = { (uint32_t)i * 2, 7, 7, i < changed };
         struct outcome_cell cell = { 0 };
-        double level = hosts[i].level * hosts[i].drift * (h.has_new && s->times ? s->times : 1) *
+        double level = hosts[i].level * hosts[i].drift *
+                       (h.has_new && s->times > 0 ? s->times : 1) *
                        (s->rise_wave && wave >= s->rise_wave ? 3 : 1);
         h.bucket += s->pods && h.has_new;
         for (int k = 0; k < (s->quiet && !i ? PER_LOOK / 10 : PER_LOOK); k++)

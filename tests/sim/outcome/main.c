@@ -1,6 +1,6 @@
 /* `sim_outcome`: how often the judges of core/outcome are wrong, and how soon they find harm.
  *
- *     sim_outcome [--seeds COUNT] [--only TEXT]   prints a table, and fails if a row is out of bounds
+ *     sim_outcome [--seeds COUNT] [--only TEXT]   prints a table; a row out of bounds fails
  *     sim_outcome --interval                      for gbstats_differ.py: see print_intervals */
 #include <stdio.h>
 #include <stdlib.h>
@@ -88,7 +88,7 @@ double draw_factor(struct run *r, double sigma)
 
 double base_level(const struct situation *s)
 {
-    return s->skew ? 100 : s->rate ? fmax(s->rate, 0) : 0.01;
+    return s->skew > 0 ? 100 : s->rate != 0 ? fmax(s->rate, 0) : 0.01;
 }
 
 void add_cell(struct outcome_cell *to, struct outcome_cell cell)
@@ -102,7 +102,7 @@ void track(struct run *r, double level, struct outcome_cell *cell)
 {
     struct outcome_cell one;
     double skew = r->situation->skew;
-    double value = skew ? level * draw_factor(r, skew) : draw_uniform(r) < level;
+    double value = skew > 0 ? level * draw_factor(r, skew) : draw_uniform(r) < level;
     CHECK(!outcome_cell_of_value(&r->metric, value, &one));
     add_cell(cell, one);
 }
@@ -156,7 +156,7 @@ static bool within_bounds(const struct situation *s, enum ending e, int count, i
     double least = s->at_least[e] / 100.0, most = s->below[e] / 100.0;
     double slack = seeds < SEEDS_EXACT ? 3 * sqrt(seeds) : 0;
     return count >= least * seeds - slack * sqrt(least * (1 - least)) &&
-           (!most || count < most * seeds + slack * sqrt(most * (1 - most)));
+           (most == 0 || count < most * seeds + slack * sqrt(most * (1 - most)));
 }
 
 static bool simulate(const struct situation *s, int seeds, struct alloc *heap)
@@ -171,8 +171,8 @@ static bool simulate(const struct situation *s, int seeds, struct alloc *heap)
                          .alloc = heap,
                          .situation = s };
         r.metric = (struct outcome_metric){ .name = SPAN("m"),
-                                            .kind = s->skew ? OUTCOME_MEAN : OUTCOME_RATE,
-                                            .margin = s->skew ? 10 : 0.005,
+                                            .kind = s->skew > 0 ? OUTCOME_MEAN : OUTCOME_RATE,
+                                            .margin = s->skew > 0 ? 10 : 0.005,
                                             .higher_is_better = s->higher_is_better };
         r.tally = outcome_tally_open(heap);
         (s->hosts ? run_hosts : run_users)(&r);

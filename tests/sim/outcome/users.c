@@ -51,8 +51,8 @@ static void report(struct run *r, struct crowd *c, size_t wave, int outcomes, do
         bool has_new = u->group == OUTCOME_NEW;
         c->exposed += has_new && !u->seen;
         u->seen = true;
-        if (!has_new || !s->silent || draw_uniform(r) >= s->silent)
-            track(r, u->level * general * (has_new && s->times ? s->times : 1),
+        if (!has_new || s->silent == 0 || draw_uniform(r) >= s->silent)
+            track(r, u->level * general * (has_new && s->times > 0 ? s->times : 1),
                   &cells[u->group][u->bucket]);
     }
     for (size_t g = 0; g < 2; g++)
