@@ -631,6 +631,23 @@ CONFMAN_API enum confman_code confman_flag_json(struct confman_copy *copy, const
                                                 size_t count, char *out, size_t out_size,
                                                 struct confman_detail *detail);
 
+/* ---- outcomes, by which rollouts are judged ---- */
+
+/* Counts an outcome for the rollouts of the copy's environment that watch this metric. Pass the
+ * attributes with which flags are evaluated. With NULL, only rollouts of configs count it.
+ *
+ * It does not wait for a server. Sums without any attribute are sent every few seconds, and by
+ * confman_copy_close, which waits for that for at most half of the client's time-out.
+ *
+ * CONFMAN_INVALID: the metric does not exist, the value is not finite or above 1e15 in size, a
+ * rate's is not 0 or 1, or a flag's rollout needs a targetingKey. While the server refuses the
+ * reports, its error is returned. Until it first answers, up to 1,000 outcomes are kept, and only
+ * their size is checked. */
+CONFMAN_API enum confman_code confman_track(struct confman_copy *copy, const char *metric,
+                                            const struct confman_attribute *attributes,
+                                            size_t count, double value,
+                                            struct confman_error *error);
+
 /* ---- services: this program as an instance of one ---- */
 
 /* Registered as long as it is open. Heartbeats come from the client's thread (without one: from

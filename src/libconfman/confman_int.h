@@ -455,6 +455,7 @@ struct confman_copy {
     int stagger;
     void *scratch[SCRATCHES];
     size_t n_scratch;
+    struct reporter *reporter;       /* NULL until an outcome is tracked */
     int64_t runs, failed;            /* what was reported last: revisions; 0 none */
     int64_t changed_at, compared_at; /* the values are the same from one revision to the other */
     char problem[PROBLEM_MAX + 1];
@@ -495,6 +496,17 @@ struct confman_copy {
      * each new load would use up the quota that its subscription needs. */
     int64_t subscribe_delay_ms, subscribe_not_before_ms;
 };
+
+/* ---- flag.c, track.c ---- */
+
+enum { ATTRIBUTES_MAX = 64 };
+/* Returns false if the attribute cannot be part of a context. */
+bool attribute_read(const struct confman_attribute *a, struct arena *arena,
+                    struct fval_member *out);
+void track_turn(struct confman_copy *copy);
+/* Inside the lock, on a caller's thread: waits for the last report, for half of the timeout. */
+void track_flush(struct confman_copy *copy);
+void track_end(struct confman_copy *copy); /* inside the lock */
 
 /* ---- labels.c ---- */
 

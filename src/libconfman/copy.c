@@ -240,6 +240,7 @@ static void end(struct confman_copy *copy)
     VEC_CLOSE(&copy->gathered, &copy->alloc);
     VEC_CLOSE(&copy->asking, &copy->alloc);
     monitor_enter(c->monitor);
+    track_end(copy);
     copy->closed = true;
     if (copy->state == CONFMAN_LIVE)
         copy->state = CONFMAN_STALE;
@@ -336,6 +337,7 @@ static void step(struct confman_copy *copy)
         set_state(copy, CONFMAN_LIVE);
     }
     follow_report(copy);
+    track_turn(copy);
     if (copy->save_ms && copy->save_ms <= client_now(c))
         copy_save(copy);
 }
@@ -526,6 +528,7 @@ static void do_close(void *context)
     struct confman_copy *copy = context;
     struct confman *c = copy->client;
     monitor_enter(c->monitor);
+    track_flush(copy);
     copy->closing = true;
     if (!c->broken)
         loop_wake(c->loop);

@@ -3,8 +3,6 @@
 #include <stdlib.h>
 #include "libconfman/confman_int.h"
 
-enum { ATTRIBUTES_MAX = 64 };
-
 struct asking {
     struct confman_copy *copy;
     struct span name;
@@ -44,9 +42,7 @@ static const struct flag *find(void *user, struct span name)
     return at < 0 ? NULL : a->part->flags[at];
 }
 
-/* False: it is none that can be given. */
-static bool take_attribute(const struct confman_attribute *a, struct arena *arena,
-                           struct fval_member *out)
+bool attribute_read(const struct confman_attribute *a, struct arena *arena, struct fval_member *out)
 {
     char why[FLAG_WHY_MAX];
     if (!a->name)
@@ -92,7 +88,7 @@ static void evaluate(void *context)
     alloc_heap(&alloc);
     arena_open(&arena, &alloc); /* takes memory when JSON is read, not before */
     for (size_t i = 0; i < a->count && a->code == CONFMAN_OK; i++)
-        if (!take_attribute(&a->attributes[i], &arena, &members[i])) {
+        if (!attribute_read(&a->attributes[i], &arena, &members[i])) {
             a->code = CONFMAN_INVALID;
             a->error = "INVALID_CONTEXT";
         }

@@ -253,6 +253,28 @@ static void register_instance(const char *service, const char *host, int port, i
     print_event("registered", NULL, NULL);
 }
 
+/* ---- outcomes ---- */
+
+/* The context is flat, and its strings have neither commas nor braces. */
+static void track(const char *metric, double value, const char *context)
+{
+    static char seen[16 * TEXT_BYTES];
+    char names[4][64], values[4][256];
+    struct confman_attribute who[4];
+    struct confman_error e;
+    size_t n = 0;
+    for (int used = 0; n < 4; n++, context += used) {
+        if (sscanf(context, "%*[{, ]\"%63[^\"]\":%255[^,}]%n", names[n], values[n], &used) != 2)
+            break;
+        who[n] = (struct confman_attribute){ names[n], CONFMAN_JSON, values[n], 0, 0 };
+    }
+    if (confman_track(copy, metric, n || *context == '{' ? who : NULL, n, value, &e) &&
+        !strstr(seen, e.text)) {
+        strncat(seen, e.text, sizeof(seen) - strlen(seen) - 1);
+        print_event("error", "message", e.text);
+    }
+}
+
 /* ---- measurements ---- */
 
 static long long clock_ns(clockid_t clock)
@@ -338,6 +360,7 @@ static void run_command(const char *line)
 {
     char service[256], host[256];
     int number, ttl_s;
+    double value;
     if (!strcmp(line, "get\n"))
         print_settings("current");
     else if (!strcmp(line, "bench\n"))
@@ -348,6 +371,8 @@ static void run_command(const char *line)
         watch(service);
     else if (sscanf(line, "pick %255s", service) == 1)
         print_pick(service);
+    else if (sscanf(line, "track %255s %lf %n", service, &value, &number) == 2)
+        track(service, value, line + number);
     else if (sscanf(line, "clients %d", &number) == 1 && number > 0 && !others)
         open_others(number);
     else
