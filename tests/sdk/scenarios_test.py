@@ -20,7 +20,7 @@ from lib.sdk_scenarios import DEFAULTS, DELETE, SCENARIOS, TOKEN_WORDS, Runner, 
 from sdk.scenarios.team import Team
 
 for subject in ("flags", "providers", "writes", "balancing", "tokens", "large", "outage",
-                "projects", "locks"):
+                "projects", "locks", "outcomes"):
     importlib.import_module("sdk.scenarios." + subject)
 
 
@@ -436,7 +436,8 @@ def runner(request, tmp_path_factory):
                 for item in request.session.items if item.originalname == "test_scenario"]
     os.environ["no_proxy"] = "127.0.0.1"
     with contextlib.closing(Issuer()) as issuer, SecureCluster(folder, [
-            "--rollout-step-ms", "50", "--oidc-issuer", issuer.url, "--oidc-client-id", "confman",
+            "--rollout-step-ms", "50", "--outcome-interval-ms", "100",
+            "--oidc-issuer", issuer.url, "--oidc-client-id", "confman",
             "--oidc-map", ",".join(f"roles={name}:{name}" for name in LANGUAGES)]) as cluster:
         cluster.issuer = issuer
         runner = Runner(cluster, folder, selected)
