@@ -1,4 +1,5 @@
 """What only Python's reporter does: threads, forks and exits. tests/sdk has the rest."""
+import asyncio
 import json
 import multiprocessing
 import subprocess
@@ -73,6 +74,18 @@ class OutcomesTest(Case):
             self.flags.track("load", context, 1)
         self.client.close()
         self.assertEqual(self.cells(self.posts(2)[1]), [[2, 2, 2], [3, 3, 3]])
+
+    def test_asyncio_client_tracks_without_await_and_gets_errors_on_its_loop(self):
+        async def main():
+            errors = asyncio.Queue()
+            async with confman.AsyncClient() as client:
+                loaded = await client.flags(on_error=errors.put)
+                loaded.track("load", {"targetingKey": "ann"}, 2)
+                loaded.track("load", {}, 2)
+                return await asyncio.wait_for(errors.get(), SECONDS)
+        self.serve([WELCOME, flags()])
+        self.assertIn("targetingKey", str(asyncio.run(main())))
+        self.assertEqual(self.cells(self.posts(2)[1]), [[1, 2, 4]])
 
     def test_nothing_is_raised(self):
         self.await_watches()
