@@ -1,4 +1,5 @@
-// Prints the evaluations a second of CPU time, for confman's SDK and for Unleash's.
+// Prints the evaluations a second of CPU time, for confman's SDK and for Unleash's, and the calls
+// of track.
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { createClient } from "confman-sdk";
@@ -46,3 +47,13 @@ for (const name of ["static", "rollout", "targeted"]) {
   console.log(`node ${name} ${rate} ${theirRate}`);
 }
 await client.close();
+
+const project = createClient({ project: "bench" });
+const tracker = await project.flags();
+tracker.track("unknown", {}, 0);
+await once(project, "error"); // the watches have arrived
+for (const metric of ["idle", "watched"]) {
+  const [rate] = measure((context) => tracker.track(metric, context, 0), ours);
+  console.log(`node track-${metric} ${rate} -`);
+}
+await project.close();

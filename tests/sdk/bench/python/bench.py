@@ -1,4 +1,5 @@
-"""Prints the evaluations per second of CPU time in confman's SDK and in Unleash's."""
+"""Prints the evaluations per second of CPU time in confman's SDK and in Unleash's, and the calls of
+track."""
 import importlib
 import os
 import tempfile
@@ -14,7 +15,7 @@ OURS = [{"targetingKey": f"user-{i}", **fields} for i, fields in enumerate(ATTRI
 THEIRS = [{"userId": f"user-{i}", "properties": fields} for i, fields in enumerate(ATTRIBUTES)]
 
 
-def per_second(enabled: Callable[[str, Any], bool], flag: str, contexts: list[Any]) -> int:
+def per_second(enabled: Callable[[str, Any], object], flag: str, contexts: list[Any]) -> int:
     began, count = time.process_time(), 0
     while (seconds := time.process_time() - began) < 1:
         for context in contexts:
@@ -45,6 +46,14 @@ def main() -> None:
             print("python", flag, per_second(flags.enabled, flag, OURS),
                   per_second(unleash.is_enabled, flag, THEIRS), flush=True)
         unleash.destroy()
+    with confman.Client(project="bench") as client:
+        flags = client.flags()
+
+        def track(metric: str, context: Any) -> None:
+            flags.track(metric, context, 0)
+        per_second(track, "idle", OURS)     # The watches arrive meanwhile.
+        for metric in "idle", "watched":
+            print("python", "track-" + metric, per_second(track, metric, OURS), "-", flush=True)
 
 
 if __name__ == "__main__":
