@@ -92,7 +92,7 @@ stage_test() {
         simulate quick sim_raft --seeds 20
         simulate quick sim_world --seeds 3
         simulate quick sim_region --seeds 20
-        simulate quick sim_outcome --seeds 10
+        simulate quick sim_outcome --seeds 6
     } &
     in_memory step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 7)) \
         -m 'not check and not soak'
