@@ -53,6 +53,9 @@ CASES = {
        for option, other in (("issuer", "subject"), ("subject", "issuer"))},
     **{("project " + verb, "with"): (f"project {verb} team config a", "--with friend")
        for verb in ("share", "unshare")},
+    **{("project metric set", kind): ("project metric set team m --margin 0.1", None)
+       for kind in ("rate", "mean", "above")},
+    ("project metric set", "margin"): ("project metric set team m --rate", "--margin 1%"),
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",
                                     "--origin https://a.example"),
@@ -140,6 +143,13 @@ class Options(unittest.TestCase):
             self.assertNotEqual(printed, baselines[both][1], f"{words} has no effect")
             self.assertEqual(self.observe(verb, base), baselines[both], "the output varies anyway")
 
+    def assert_watch_is_sent(self, verb, sample):
+        both = CASES.get((verb.name, "rollout"), (None, None))[0]
+        words = [*(self.fixture.words(both) if both else sample), "--watch", "failed"]
+        self.assertIn("add --rollout", self.observe(verb, words, (2,))[1])
+        if (verb.name, "rollout") not in NEED_STATE:
+            self.assertIn("watch=failed", repr(self.observe(verb, [*words, "--rollout"])[0]))
+
     def test_every_option_has_an_effect(self):
         self.fixture = Fixture(self.enterContext(sealed_node())).populate()
         self.recorder = self.enterContext(Recorder(self.fixture.node.port))
@@ -152,7 +162,10 @@ class Options(unittest.TestCase):
                 # verb_names_test.py checks --file, which replaces an argument.
                 # A dry run starts no rollout to wait for; ways_test.py checks --wait.
                 waits = option == "wait" and "rollout" in table[name].options
-                if not (waits or option in ("dry-run", "file") or (name, option) in NEED_STATE):
+                if option == "watch" and "rollout" in table[name].options:
+                    with self.subTest(name, option=option):
+                        self.assert_watch_is_sent(table[name], sample)
+                elif not (waits or option in ("dry-run", "file") or (name, option) in NEED_STATE):
                     with self.subTest(name, option=option):
                         self.assert_effect(table[name], sample, option, baselines)
 

@@ -61,6 +61,7 @@ project create friend --environments child
 config set team/a 1 --environment child
 config set team/b 1 --environment child
 project share team config a --with friend
+project metric set team failed --rate --margin 0.01
 project key add team --environment child --public --name web --origin https://a.example
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
@@ -87,6 +88,9 @@ project member add team ann --as viewer
 project member list team
 project share team config b --with friend
 project shares team
+project metric set team slow --mean --margin 20
+project metric list team
+project metric remove team failed
 project unshare team config a --with friend
 project member remove team ann
 project key add team --environment child
@@ -389,6 +393,8 @@ member promote {member}
 """
 # What follows an option's name. A flag needs no entry, unless other words must come with it.
 VALUES = dict(line.split(" ", 1) for line in """
+above 300
+always-in child
 approvals 2
 around 03:12
 as owner
@@ -485,6 +491,7 @@ variant on=true
 verbs put
 version 1
 versions 2
+watch failed
 waves 1,all
 webhook https://example.test/merge
 weights on=1,off=1

@@ -115,8 +115,8 @@ static struct rollout_gate_result evaluate_acknowledgements(const struct rollout
     if (k->wave_silent && k->polling)
         return rollout_make_gate_result(
             ROLLOUT_HOLDS, "no client of this wave sends acknowledgements; one that polls "
-                           "must read the new values, and needs a health check, or a query "
-                           "or hook gate");
+                           "must read the new values, and needs a health check, or a metric, "
+                           "query or hook gate");
     if (k->wave_silent)
         return rollout_make_gate_result(ROLLOUT_HOLDS,
                                         "no client of this wave sends acknowledgements");

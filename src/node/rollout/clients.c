@@ -185,7 +185,7 @@ static void evaluate_health(struct client_scan *x)
     }
 }
 
-static bool has_remote_gate(const struct rollout_plan *p)
+static bool has_automatic_gate(const struct rollout_plan *p)
 {
     for (size_t i = 0; i < p->n_gates; i++)
         if (p->gates[i].kind != ROLLOUT_PERSON)
@@ -240,8 +240,8 @@ static void finish_client(struct client_scan *x)
     /* A poll shows only that the client has fetched the new values, not that they work. So a
      * polling client counts toward the wave only if its health status or an external gate can show
      * that they work. */
-    bool verifiable =
-        !x->polls || c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED) || has_remote_gate(&x->plan);
+    bool verifiable = !x->polls || c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED) ||
+                      has_automatic_gate(&x->plan);
     if (!x->speaks || !verifiable)
         c->flags |= ROLLOUT_IS_SILENT;
     else if (acked)

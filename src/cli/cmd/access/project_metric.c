@@ -65,13 +65,25 @@ int cli_write_metric(const struct options *o, struct cli_request *r)
     return EXIT_DONE;
 }
 
+/* A response's fractions keep their digits, so jansson does not take them for numbers. */
+static double number_of(const json_t *value)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonr_write_lossless(value, &b);
+    buf_u8(&b, 0);
+    double number = strtod((const char *)b.data, NULL);
+    buf_close(&b);
+    return number;
+}
+
 static void metric_cells(struct table *t, const json_t *m)
 {
     const json_t *limit = json_object_get(m, "limit"), *always = json_object_get(m, "always");
-    double margin = json_number_value(json_object_get(m, "margin"));
+    double margin = number_of(json_object_get(m, "margin"));
     bool is_mean = span_is(jsonr_get_text(m, "kind"), "mean");
     if (limit)
-        table_add_cell(t, "share above %.15g", json_number_value(limit));
+        table_add_cell(t, "share above %.15g", number_of(limit));
     else
         table_add_bytes_cell(t, jsonr_get_text(m, "kind"));
     table_add_cell(t, "%.12g%s", is_mean ? margin : margin * 100, is_mean ? "" : "%");
