@@ -240,14 +240,14 @@ class StartTest(Case):
         self.assertEqual(self.watching("dev", gates=[]), [])
         self.assertEqual(self.watching(gates=[], waves=[dict(percent=60)]), [("failed", True)])
         inherited = dict(kind="flag", key=self.team.name + ".inherited", value=ON)
-        for name in inherited["key"], self.flag, "shop.other":
-            self.root.put("flags/" + name, dict(percentage=0))
+        for name in inherited["key"], self.flag, "other":
+            self.root.put(f"flags/{name}?environment=default", dict(percentage=0))
         self.assertEqual(self.watching("default", gates=[], changes=[inherited]),
                          [("failed", True)])
         self.assertEqual(self.watching("default", gates=[]), [])
-        both = self.plan(gates=[], changes=[inherited, dict(inherited, key="shop.other")])
-        self.assertIn("separately", self.refused(422, "rollout_gate", self.root, "POST", "rollouts",
-                                                 both))
+        both = self.plan(gates=[], changes=[inherited, dict(inherited, key="other")])
+        self.assertIn("separately", self.refused(422, "rollout_gate", self.root, "POST",
+                                                 "rollouts?environment=default", both))
 
     def test_a_guard_takes_a_metric_for_a_check_and_can_require_it(self) -> None:
         guard = f"guards/{self.team.name}."
