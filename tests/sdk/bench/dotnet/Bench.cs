@@ -18,19 +18,31 @@ foreach (string name in new[] { "static", "rollout", "targeted" })
     {
         throw new InvalidOperationException($"flag {name} is not evaluated in the process");
     }
-    Measure(name); // It warms the JIT compiler up.
-    Console.WriteLine($"dotnet {name} {Measure(name)} -");
+    Show(name, context => flags.IsEnabled(name, context));
 }
 
-// Returns the evaluations in a second of CPU time.
-long Measure(string name)
+await using var project = new ConfmanClient(new() { Project = "bench" });
+var tracking = await project.GetFlagsAsync();
+foreach (string metric in new[] { "idle", "watched" })
+{
+    Show("track-" + metric, context => tracking.Track(metric, context, 0));
+}
+
+void Show(string name, Action<Dictionary<string, object?>> call)
+{
+    Measure(call); // It warms the JIT compiler up, and the watches arrive meanwhile.
+    Console.WriteLine($"dotnet {name} {Measure(call)} -");
+}
+
+// Returns the calls in a second of CPU time.
+long Measure(Action<Dictionary<string, object?>> call)
 {
     var start = Environment.CpuUsage.TotalTime;
     for (long count = 100_000; ; count += 100_000)
     {
         for (int i = 0; i < 100_000; i++)
         {
-            flags.IsEnabled(name, contexts[i % contexts.Length]);
+            call(contexts[i % contexts.Length]);
         }
         if ((Environment.CpuUsage.TotalTime - start).TotalSeconds is > 1 and var seconds)
         {

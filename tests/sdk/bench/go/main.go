@@ -1,4 +1,5 @@
-// Prints the evaluations per second of CPU time of confman's SDK and Unleash's, for each flag.
+// Prints the evaluations per second of CPU time of confman's SDK and Unleash's, for each flag,
+// and the calls of Track.
 package main
 
 import (
@@ -83,5 +84,13 @@ func main() {
 			}
 		}
 		fmt.Println("go", name, perSecond(a), perSecond(b))
+	}
+	project := must(confman.New(confman.Options{Project: "bench"}))
+	defer project.Close()
+	flags = project.Flags(ctx)
+	for _, metric := range []string{"idle", "watched"} {
+		track := func(user int) bool { return flags.Track(metric, ours[user], 0) == nil }
+		perSecond(track) // the watches arrive meanwhile
+		fmt.Println("go", "track-"+metric, perSecond(track), "-")
 	}
 }

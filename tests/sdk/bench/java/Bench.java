@@ -1,5 +1,6 @@
 import io.confman.Confman;
 import io.confman.Flags;
+import io.confman.Options;
 import io.getunleash.DefaultUnleash;
 import io.getunleash.Unleash;
 import io.getunleash.UnleashContext;
@@ -56,7 +57,22 @@ public final class Bench {
                 }
             }
         }
+        track(ours);
         System.exit(0);
+    }
+
+    private static void track(List<Map<String, String>> contexts) {
+        try (Confman confman = new Confman(Options.fromEnvironment().project("bench"))) {
+            Flags flags = confman.flags();
+            for (String metric : List.of("idle", "watched")) {
+                IntPredicate track = i -> {
+                    flags.track(metric, contexts.get(i), 0);
+                    return true;
+                };
+                rate(track); // The watches arrive meanwhile.
+                System.out.println("java track-" + metric + " " + rate(track) + " -");
+            }
+        }
     }
 
     /** Its native engine counts each evaluation. {@code disableMetrics} only stops the reports. */
