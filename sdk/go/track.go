@@ -90,7 +90,7 @@ func (t *tracker) keep(metric string, user FlagContext, value float64) bool {
 func (t *tracker) count(metric string, user FlagContext, value float64) (err error) {
 	list := t.list.Load()
 	if kind := list.kinds[metric]; kind == "" && list.kinds != nil {
-		return t.warn("the metric %s does not exist; see `confman project metric list`", metric)
+		return t.warn("the metric %s does not exist in the client's project; create it", metric)
 	} else if kind == "rate" && value != 0 && value != 1 {
 		return t.warn("the metric %s is a rate, so its value must be 0 or 1", metric)
 	}

@@ -129,7 +129,7 @@ internal sealed class OutcomeCounts(ConfmanClient client, Action startReporter)
         string? kind = null;
         if (list.Kinds?.TryGetValue(metric, out kind) == false)
         {
-            Warn($"the metric {metric} does not exist; see `confman project metric list`");
+            Warn($"the metric {metric} does not exist in the client's project; create it");
             return;
         }
         if (kind == "rate" && value is not (0 or 1))

@@ -83,7 +83,7 @@ final class Outcomes {
         boolean isComplete = listed; // It is written after the metrics, so it is read first.
         Metric metric = metrics.get(name);
         if (metric == null && isComplete) {
-            warn("the metric " + name + " does not exist; see `confman project metric list`");
+            warn("the metric " + name + " does not exist in the client's project; create it");
         } else if (metric != null && metric.isRate() && value != 0 && value != 1) {
             warn("the metric " + name + " is a rate, so its value must be 0 or 1");
         } else if (metric != null) {
