@@ -175,6 +175,17 @@ static void do_track(void *context)
     arena_close(&arena);
 }
 
+/* getpid costs more than an evaluation, so a thread asks only when the coarse clock has moved. */
+static bool is_own_process(const struct confman *c)
+{
+    static _Thread_local uint32_t checked_ms;
+    uint32_t now_ms = monitor_clock_ms();
+    if (now_ms != checked_ms && c->process != monitor_process())
+        return false;
+    checked_ms = now_ms;
+    return true;
+}
+
 enum confman_code confman_track(struct confman_copy *copy, const char *metric,
                                 const struct confman_attribute *attributes, size_t count,
                                 double value, struct confman_error *error)
@@ -182,7 +193,7 @@ enum confman_code confman_track(struct confman_copy *copy, const char *metric,
     struct check_catch bug;
     struct confman_error own, *e = error ? error : &own;
     if (!copy || !metric || count > (attributes ? ATTRIBUTES_MAX : 0) ||
-        copy->client->process != monitor_process())
+        !is_own_process(copy->client))
         return error_set(e, CONFMAN_MISUSE, "NULL, over 64 attributes, or a call after fork()");
     struct tracking t = { copy, span_text(metric), attributes, count, value, NULL };
     *e = (struct confman_error){ .code = CONFMAN_OK };
