@@ -343,6 +343,7 @@ ifndef AGAINST
 	@tests/py tests/perf/fleet.py
 	@tests/py tests/perf/fleet.py --plain
 	@tests/py tests/perf/rollouts.py
+	@tests/py tests/perf/outcomes.py
 	@tests/py tests/perf/imports.py
 	@tests/py tests/perf/large_change.py
 	@tests/py tests/perf/handshakes.py

@@ -19,7 +19,7 @@ def start_flag_rollout(rest: RestClient, flag: str, environment: str, *waves: di
     rest.put(f"flags/{flag}?environment={environment}", dict(percentage=0, bucketing=bucketing))
     change = dict(kind="flag", key=flag, value=dict(percentage=100, bucketing=bucketing))
     body = dict(changes=[change], gates=[dict(metric="failed")], bake_s=3600,
-                waves=[dict(wave, flags=True) for wave in waves or [dict(percent=10)]])
+                waves=waves or [dict(percent=10)])
     return "rollouts/%d" % rest.post("rollouts?environment=" + environment, body | plan)["id"]
 
 

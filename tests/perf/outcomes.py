@@ -82,7 +82,9 @@ def main() -> None:
             owner.post("projects/shop/metrics", dict(METRIC, name=name))
         rollout = start_flag_rollout(owner, "shop.cart", "dev")
         (watch,) = wait_until(Reporter(team.rest["dev"]).watches, 60, "there is a watch")
-        cluster.settle()
+        for m in members:
+            wait_until(lambda m=m: m.rest.ask("GET", rollout, token=team.tokens["dev"]).status == 200
+                       and Reporter(m.rest.using(token=team.tokens["dev"])).watches(), 60, "a watch")
         prng = random.Random(1)
         bodies = [counts(watch["watch"], options.cells, prng) for _ in range(101)]
         sockets = [socket.create_connection(("127.0.0.1", members[i % 3].port))

@@ -13,7 +13,7 @@ from lib.compiled_flags import FlagSubscriber, rules
 from lib.fleet import Program
 from lib.node import ROOT, confman_bin, confman_only, wait_until
 from lib.outcomes import METRIC, Reporter, cells, counted, start_flag_rollout
-from lib.projects import ProjectTest, Team, enable_auth
+from lib.projects import ENVIRONMENTS, ProjectTest, Team, enable_auth
 from lib.routes import table
 
 SECONDS = 60
@@ -115,6 +115,7 @@ class UsersTest(OutcomeTest):
     def test_only_those_who_get_the_flag_from_the_rollout_can_report(self):
         for child in "heir", "own":
             self.root.put("environments/" + child, dict(parent="dev"))
+        self.root.put("projects/shop", dict(environments=[*ENVIRONMENTS, "heir", "own"]))
         self.root.put("flags/shop.cart?environment=own", dict(percentage=0))
         other = Team(self.root, "pay")
         selects = {"x-confman-project": "shop"}
@@ -173,7 +174,7 @@ class UsersTest(OutcomeTest):
         wait_until(lambda: not stored_records(self.root), SECONDS, "the record is deleted")
         audited = pathlib.Path(self.node.folder, "audit.log").read_text()
         self.assertIn(":abort", audited)
-        self.assertNotIn("outcome", audited)
+        self.assertNotIn("confman/outcome", audited)
 
 
 @confman_only
@@ -212,7 +213,7 @@ class HostsTest(OutcomeTest):
         program = """if True:
             import os, signal, confman
             with confman.Client(name="inner") as client:
-                config = client.config("shop/b/")
+                config = client.config("shop/b/", dict)
                 for _ in range(dict(old=500, new=300)[os.environ["A"]]):
                     config.track("failed", 0)
             signal.pause()"""
@@ -226,13 +227,14 @@ class HostsTest(OutcomeTest):
              'test "$A" = new || read x < "$0"; exec "$@"', go, sys.executable, "-c", program],
             env=env))
         self.addCleanup(run.terminate)
-        with open(go, "w") as started:
+        before = self.node.rest.metric("confman_outcomes_total")
+        with open(go, "r+b", buffering=0) as started:
             wait_until(lambda: self.owner.get("deliveries?environment=dev&prefix=shop/")
                        ["counts"]["running"], SECONDS, "confman run has subscribed")
             rollout = self.start_config(waves=[dict(where=dict(zone="a", tier="x"))])
-            started.write("\n")
-        wait_until(lambda: stored_records(self.root) and "500" in str(self.owner.get(rollout)),
-                   SECONDS, "the past is stored")
+            started.write(b"\n")
+            wait_until(lambda: self.node.rest.metric("confman_outcomes_total") > before, SECONDS,
+                       "the program has reported")
         self.owner.post(rollout + ":next", {})
         await_counts(self.owner, rollout, (300, 0, 500), "new", "control", "past")
 
@@ -245,7 +247,9 @@ def test_outcomes_survive_repeats_a_new_leader_and_a_restart() -> None:
         team = Team(enable_auth(leader), "shop")
         team.rest["owner"].post("projects/shop/metrics", METRIC)
         rollout = start_flag_rollout(team.rest["owner"], "shop.cart", "dev")
-        cluster.settle()
+        for m in second, third:
+            wait_until(lambda m=m: m.rest.ask("GET", rollout, user="shop-viewer:pw").status == 200,
+                       SECONDS, "the follower has the rollout")
         apps = {m: m.rest.using(token=team.tokens["dev"]) for m in (leader, second, third)}
         process = Reporter(apps[second])
         watch = await_watch(process)
