@@ -1,5 +1,6 @@
 """POST /v1/outcomes: who gets a watch, what is counted, and what survives."""
 import contextlib
+import json
 import os
 import pathlib
 import subprocess
@@ -11,6 +12,7 @@ import pytest
 from lib.cluster import Cluster
 from lib.compiled_flags import FlagSubscriber, rules
 from lib.fleet import Program
+from lib.http_client import b64
 from lib.node import ROOT, confman_bin, confman_only, wait_until
 from lib.outcomes import METRIC, Reporter, cells, counted, start_flag_rollout
 from lib.projects import ENVIRONMENTS, ProjectTest, Team, enable_auth
@@ -34,7 +36,7 @@ def await_watch(reporter, other_than=None):
 
 def stored_records(root):
     return int(root.post("/v3/kv/range", dict(
-        key="Y29uZm1hbi9vdXRjb21lLw==", range_end="Y29uZm1hbi9vdXRjb21lMA==",   # confman/outcome/
+        key=b64("confman/outcome/"), range_end=b64("confman/outcome0"),
         count_only=True)).get("count", 0))
 
 
@@ -73,8 +75,10 @@ class UsersTest(OutcomeTest):
                 served.update()
                 for user, group in zip(users, groups):
                     has_new = served.value("shop.cart", **user)
-                    self.assertEqual((has_new, group == "none") if user["plan"] == "staff" else
-                                     (has_new == (group == "new"), True), (True, True), name)
+                    if user["plan"] == "staff":
+                        self.assertEqual((has_new, group), (True, "none"), name)
+                    else:
+                        self.assertEqual(has_new, group == "new", name)
             self.app.rest.post("outcomes", dict(
                 events=[dict(metric="failed", context=user, value=0) for user in users]))
             await_counts(self.owner, rollout, (groups.count("new"), groups.count("control")))
@@ -163,6 +167,42 @@ class UsersTest(OutcomeTest):
                                     headers={"x-confman-project": "shop"})
         self.assertEqual(same_name["accepted"], 64)
         await_counts(self.owner, rollout, (256, 0))
+
+    def test_a_full_store_takes_reports_and_stores_them_later(self):
+        rollout = self.start()
+        watch = await_watch(self.app)
+        member = self.root.post("/v3/maintenance/status", {})["header"]["member_id"]
+        alarm = dict(memberID=member, alarm="NOSPACE")
+        self.root.post("/v3/maintenance/alarm", dict(alarm, action="ACTIVATE"))
+        try:
+            self.assertEqual(self.app.send(watch, new=cells(1)), 64)
+        finally:
+            self.root.post("/v3/maintenance/alarm", dict(alarm, action="DEACTIVATE"))
+        await_counts(self.owner, rollout, (64, 0))
+
+    def test_malformed_records_are_passed_over(self):
+        rollout = self.start()
+        number = "%016d" % int(rollout.split("/")[1])
+        keys = [b64("confman/outcome/" + rest) for rest in ("", "x", "x/" + number, "/" + number)]
+        for key in keys:
+            self.root.post("/v3/kv/put", dict(key=key, value=b64("nonsense")))
+            self.addCleanup(self.root.post, "/v3/kv/deleterange", dict(key=key))
+        self.app.send(await_watch(self.app), new=cells(1))
+        await_counts(self.owner, rollout, (64, 0))
+
+    @pytest.mark.soak
+    def test_a_member_remembers_only_the_latest_processes(self):
+        self.start()
+        report = self.app.report(await_watch(self.app), new=[[0, 1, 0, 0]])
+        link = self.enterContext(contextlib.closing(self.app.rest.connect()))
+
+        def send(process):
+            body = json.dumps(dict(report, process=str(process))).encode()
+            link.request("POST", "/v1/outcomes", body, self.app.rest.headers)
+            return json.load(link.getresponse())["accepted"]
+        self.assertTrue(all(send(process) for process in range(200_001)))
+        self.assertLessEqual(self.node.rest.metric("confman_outcome_processes"), 200_000)
+        self.assertEqual((send(100_001), send(0)), (0, 1))
 
     def test_the_record_is_not_audited_and_ends_with_its_rollout(self):
         rollout = self.start()
@@ -266,10 +306,9 @@ def test_outcomes_survive_repeats_a_new_leader_and_a_restart() -> None:
                 await_counts(m.rest.using(user="shop-viewer:pw"), rollout, (total, total))
 
         first = process.report(watch, new=cells(1), control=cells(1))
-        self_and_others = (second, second, leader, third)
         assert send(second, first) == 128
         await_all(64)
-        assert [send(m, first) for m in self_and_others] == [0, 0, 0, 0]
+        assert [send(m, first) for m in (second, leader, third)] == [0, 0, 0]
 
         # The frozen leader cannot store this report, so only the followers have it.
         unstored = process.report(watch, new=cells(2), control=cells(2))

@@ -202,6 +202,37 @@ void outcome_keep_hosts(struct outcome_tally *t,
     }
 }
 
+/* Drops the point that leaves the smallest gap, if possible not one at the edge of a wave. */
+static void thin_history(struct outcome_series *s)
+{
+    struct outcome_point *p = s->points;
+    size_t chosen = 1;
+    double least = INFINITY;
+    for (size_t i = 1; i + 1 < s->n_points; i++) {
+        double gap = (double)p[i + 1].at_ms - (double)p[i - 1].at_ms;
+        if (p[i - 1].wave != p[i + 1].wave)
+            gap += 1e15;
+        if (gap < least) {
+            least = gap;
+            chosen = i;
+        }
+    }
+    memmove(p + chosen, p + chosen + 1, (--s->n_points - chosen) * sizeof(*p));
+}
+
+/* After a failover, the old home and the new one each have a part of the history. */
+static void merge_history(struct outcome_series *s, const struct outcome_series *from)
+{
+    for (const struct outcome_point *p = from->points; p < from->points + from->n_points; p++) {
+        size_t at = s->n_points++;
+        for (; at && s->points[at - 1].at_ms > p->at_ms; at--)
+            s->points[at] = s->points[at - 1];
+        s->points[at] = *p;
+        if (s->n_points > OUTCOME_POINTS_MAX)
+            thin_history(s);
+    }
+}
+
 void outcome_merge(struct outcome_tally *into, const struct outcome_tally *from)
 {
     for (size_t m = 0; m < OUTCOME_METRICS_MAX; m++) {
@@ -219,10 +250,7 @@ void outcome_merge(struct outcome_tally *into, const struct outcome_tally *from)
         /* Hosts of two regions stay apart, even if they have the same name. */
         for (size_t i = 0; i < f->rows.n; i++)
             outcome_insert_row(into, s, f->rows.items[i]);
-        if (f->n_points > s->n_points) {
-            memcpy(s->points, f->points, sizeof(s->points));
-            s->n_points = f->n_points;
-        }
+        merge_history(s, f);
     }
     advance(into, from->progress);
 }
@@ -238,24 +266,6 @@ bool outcome_is_worth_writing(const struct outcome_tally *t, int64_t stored, int
         return false;
     return intervals >= WRITE_INTERVALS_MAX ||
            t->progress - stored >= stored / WRITE_GROWTH / intervals;
-}
-
-/* Drops the point that leaves the smallest gap, if possible not one at the edge of a wave. */
-static void thin_history(struct outcome_series *s)
-{
-    struct outcome_point *p = s->points;
-    size_t chosen = 1;
-    double least = INFINITY;
-    for (size_t i = 1; i + 1 < s->n_points; i++) {
-        double gap = (double)p[i + 1].at_ms - (double)p[i - 1].at_ms;
-        if (p[i - 1].wave != p[i + 1].wave)
-            gap += 1e15;
-        if (gap < least) {
-            least = gap;
-            chosen = i;
-        }
-    }
-    memmove(p + chosen, p + chosen + 1, (--s->n_points - chosen) * sizeof(*p));
 }
 
 void outcome_add_point(struct outcome_tally *t, const struct outcome_question *q,
