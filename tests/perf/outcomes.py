@@ -60,7 +60,8 @@ def report(sockets: list[socket.socket], key: str, bodies: list[tuple[bytes, int
         body = b'{"process":"p%d","sequence":%d,"counts":%s}' % (client, sequence, text)
         sockets[client].sendall(
             b"POST /v1/outcomes HTTP/1.1\r\nhost: localhost\r\nauthorization: Bearer %s\r\n"
-            b"x-confman-client: shop; instance=i%d; host=h%d; zone=a\r\ncontent-length: %d\r\n\r\n%s"
+            b"x-confman-client: shop; instance=i%d; host=h%d; zone=a\r\n"
+            b"content-length: %d\r\n\r\n%s"
             % (key.encode(), client, client, len(body), body))
         sent += outcomes
     while answered < total:
@@ -83,8 +84,8 @@ def main() -> None:
         rollout = start_flag_rollout(owner, "shop.cart", "dev")
         (watch,) = wait_until(Reporter(team.rest["dev"]).watches, 60, "there is a watch")
         for m in members:
-            wait_until(lambda m=m: m.rest.ask("GET", rollout, token=team.tokens["dev"]).status == 200
-                       and Reporter(m.rest.using(token=team.tokens["dev"])).watches(), 60, "a watch")
+            app = m.rest.using(token=team.tokens["dev"])
+            wait_until(lambda: app.ask("POST", "outcomes", {}).json.get("watches"), 60, "a watch")
         prng = random.Random(1)
         bodies = [counts(watch["watch"], options.cells, prng) for _ in range(101)]
         sockets = [socket.create_connection(("127.0.0.1", members[i % 3].port))

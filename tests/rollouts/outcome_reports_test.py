@@ -110,7 +110,8 @@ class UsersTest(OutcomeTest):
                 (400, "process", dict(counts=[count])),
                 (400, "process", dict(good, process="x" * 65)),
                 (400, "sequence", dict(good, sequence=-1))):
-            self.assertIn(why, self.app.rest.expect(status, "POST", "outcomes", body).json["detail"])
+            answer = self.app.rest.expect(status, "POST", "outcomes", body)
+            self.assertIn(why, answer.json["detail"])
         self.assertIn("project", self.refused(400, "bad_request", self.owner, "POST",
                                               "outcomes?environment=dev", good))
         self.assertEqual(self.app.rest.post("outcomes", good)["accepted"], 64)
@@ -134,9 +135,9 @@ class UsersTest(OutcomeTest):
         self.assertEqual(other.rest["owner"].post("outcomes", {}, headers=selects)["metrics"], [])
         self.assertEqual(self.shop.rest["staging"].post("outcomes", {})["metrics"],
                          [dict(name="failed", kind="rate")])
-        public = self.owner.post("projects/shop/keys", dict(role="public", environment="dev"))["key"]
+        public = self.owner.post("projects/shop/keys", dict(role="public", environment="dev"))
         self.node.rest.expect(401, "POST", "outcomes", self.app.report(watch, new=cells(9)),
-                              token=public)
+                              token=public["key"])
         self.assertEqual(Reporter(root, "?environment=heir").send(watch, new=cells(1)), 64)
         await_counts(self.owner, rollout, (64, 0))
         self.owner.post(rollout + ":abort", {})
@@ -258,8 +259,9 @@ class HostsTest(OutcomeTest):
                     config.track("failed", 0)
             signal.pause()"""
         self.owner.set_config("shop/a", "old", "dev")
-        env = dict(os.environ, CONFMAN_ENDPOINT=self.node.url, CONFMAN_TOKEN=self.shop.tokens["dev"],
-                   PYTHONPATH=os.path.join(ROOT, "sdk/python/src"), CONFMAN_LABELS="tier=x")
+        env = dict(os.environ, CONFMAN_ENDPOINT=self.node.url, CONFMAN_LABELS="tier=x",
+                   CONFMAN_TOKEN=self.shop.tokens["dev"],
+                   PYTHONPATH=os.path.join(ROOT, "sdk/python/src"))
         go = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "go")
         os.mkfifo(go)
         run = self.enterContext(subprocess.Popen(
