@@ -206,6 +206,7 @@ class UsersTest(OutcomeTest):
         self.assertEqual((send(100_001), send(0)), (0, 1))
 
     def test_the_record_is_not_audited_and_ends_with_its_rollout(self):
+        log = pathlib.Path(self.node.folder, "audit.log")
         rollout = self.start()
         self.app.send(await_watch(self.app), new=cells(1))
         await_counts(self.owner, rollout, (64, 0))
@@ -213,9 +214,10 @@ class UsersTest(OutcomeTest):
         self.assertEqual(counted(self.owner, rollout), (64, 0))
         self.owner.post(self.start() + ":abort", {})
         wait_until(lambda: not stored_records(self.root), SECONDS, "the record is deleted")
-        audited = pathlib.Path(self.node.folder, "audit.log").read_text()
-        self.assertIn(":abort", audited)
-        self.assertNotIn("confman/outcome", audited)
+        lines = [json.loads(line) for line in log.read_text().splitlines()]
+        self.assertIn(":abort", str(lines))
+        self.assertLessEqual({line["user"] for line in lines if "confman/outcome" in str(line)},
+                             {"root"}, "only another test's raw writes")
 
 
 @confman_only
