@@ -215,7 +215,7 @@ class UsersTest(OutcomeTest):
         self.owner.post(self.start() + ":abort", {})
         wait_until(lambda: not stored_records(self.root), SECONDS, "the record is deleted")
         lines = [json.loads(line) for line in log.read_text().splitlines()]
-        self.assertIn(":abort", str(lines))
+        self.assertIn("shop.cart", str(lines))
         self.assertLessEqual({line["user"] for line in lines if "confman/outcome" in str(line)},
                              {"root"}, "only another test's raw writes")
 

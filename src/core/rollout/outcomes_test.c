@@ -23,7 +23,8 @@ static void setup(const char *waves)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     struct span text = arena_format_span(
-        &arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"flag/prod/shop.cart\"}],\"waves\":[%s]}",
+        &arena,
+        "{\"seed\":\"s\",\"changes\":[{\"key\":\"flag/p/a\",\"version\":1}],\"waves\":[%s]}",
         waves);
     CHECK(rollout_plan_decode(text, &arena, &plan));
 }
