@@ -61,7 +61,7 @@ class Readme(unittest.TestCase):
         self.assertEqual((demo.returncode, os.listdir(folder)), (0, []))
 
     @pytest.mark.check
-    def test_the_demo_stops_the_bad_config(self):
+    def test_the_demo_stops_the_bad_config_and_the_harmful_flag(self):
         page = pathlib.Path(ROOT, "docs/configs/rollouts.md").read_text(encoding="utf-8")
         command, shown = re.search(r"```console\n\$ \./confman (.*?)\n(.*?)```", page,
                                    re.S).groups()
@@ -83,6 +83,8 @@ class Readme(unittest.TestCase):
                 self.assertNotIn("wave 2", rollout.stdout)
                 self.assertEqual(confman("config get shop/workers --environment prod").stdout,
                                  "4\n")
+                verdict = next(line for line in demo.stdout if "rolled back: " in line)
+                self.assertRegex(verdict, r"checkout-failed .*%.*%")
             finally:
                 demo.send_signal(signal.SIGTERM)
                 demo.communicate(timeout=SECONDS)
