@@ -11,6 +11,7 @@ import { environmentsCard } from "./project_environments.js";
 import { deleteProject, editProject } from "./project_form.js";
 import { rollBackProject } from "./project_rollback.js";
 import { locksCard } from "./project_locks.js";
+import { metricsCard } from "./project_metrics.js";
 import { sharesCard } from "./project_shares.js";
 import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
@@ -266,6 +267,7 @@ export async function project(view) {
   const [shares, readShares] = sharesCard(project);
   const [locks, readLocks] = locksCard(project);
   const [targets, readTargets] = notificationsCard(project);
+  const [metrics, readMetrics] = metricsCard(project);
   const drawAccess = () =>
     update(
       access,
@@ -302,6 +304,7 @@ export async function project(view) {
     valuesCard(page, "flag", known),
     secretsCard(page),
     servicesCard(page),
+    metrics,
   ];
   document.title = `${project.name} · confman`;
   view.root.append(
@@ -333,4 +336,5 @@ export async function project(view) {
   view.every(EVERY_MS, readShares);
   view.every(EVERY_MS, readLocks);
   view.every(EVERY_MS, readTargets);
+  view.every(EVERY_MS, readMetrics);
 }

@@ -33,7 +33,7 @@ const durations = (choices, value) =>
   );
 
 /** @type {(what: string, text: string, path: string) => Promise<any>} */
-const confirmRemoval = (what, text, path) =>
+export const confirmRemoval = (what, text, path) =>
   dialog({
     title: `Remove ${what}?`,
     action: "Remove",

@@ -2,6 +2,7 @@
 import { h, count, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
+import { measureOf, readMetrics } from "./project_metrics.js";
 import { reachVerdicts } from "./reach.js";
 import { consentFor } from "./refusal.js";
 
@@ -75,6 +76,25 @@ export const duration = (s) =>
       : `${Math.round(s / 3600)} h`;
 
 /**
+ * A checkbox for each metric of the projects that a rollout changes. Those that the server has put
+ * into the plan cannot be turned off.
+ * @param {{changes: any[], gates: any[]}} r a dry run that asks for no gates
+ * @param {Set<string>} chosen
+ */
+async function metricChoices(r, chosen) {
+  const projects = new Set(r.changes.map((c) => c.key.split(/[./]/)[0]));
+  const all = (await Promise.all([...projects].map(readMetrics))).flatMap((list) => list ?? []);
+  const boxes = all.map((m) => {
+    const always = r.gates.some((g) => g.metric === m.name),
+      label = h("span", {}, m.name, " ", hint(always ? "always watches" : measureOf(m))),
+      box = checkbox(label, always, (on) => chosen[on ? "add" : "delete"](m.name));
+    box.children[0].toggleAttribute("disabled", always);
+    return box;
+  });
+  return boxes.length > 0 && h("fieldset", {}, h("legend", {}, "Roll back if it harms"), boxes);
+}
+
+/**
  * Opens the dialog. Resolves with the new rollout, or with undefined if the user cancels.
  * @param {object | ((query: object) => Promise<any>)} what {changes, change_log}, {draft}, or a
  *   request that starts the rollout with the default or the guard's plan
@@ -84,16 +104,19 @@ export function startRollout(what, { confirm, force } = {}) {
   /** @type {Record<string, boolean | undefined>} */
   const consent = { confirm, force };
   const isFixed = typeof what === "function";
+  /** @type {Set<string>} */
+  const watched = new Set();
   /** @type {(body: object, dry_run?: boolean) => Promise<any>} */
   const post = (body, dry_run) =>
     typeof what === "function"
-      ? what({ ...consent, dry_run })
+      ? what({ ...consent, dry_run, watch: dry_run ? "" : [...watched].join(",") })
       : call("POST", `/v1/rollouts?${queryOf({ ...consent, dry_run })}`, body);
   const waves = input("", { placeholder: "1, 10%, zone, all" }),
     bake = select("", BAKES, ""),
     query = input("", { class: "mono" }),
     max = input("", { type: "number", step: "any" }),
     hook = input(),
+    metrics = h("div", { class: "stack" }),
     reach = h("ul", { class: "verdicts", "aria-live": "polite" });
   let approves = false,
     asked = 0;
@@ -106,7 +129,9 @@ export function startRollout(what, { confirm, force } = {}) {
     const mine = ++asked;
     let shown;
     try {
-      shown = preview(await post(plan(), true));
+      const r = await post(plan(), true);
+      if (!metrics.firstChild) refill(metrics, await metricChoices(r, watched));
+      shown = preview(r);
     } catch (e) {
       const { body } = /** @type {any} */ (e);
       const waiver = consentFor(e),
@@ -126,6 +151,7 @@ export function startRollout(what, { confirm, force } = {}) {
       max.value && { query: query.value, max: Number(max.value) },
       hook.value.trim() && { hook: hook.value.trim() },
       approves && { person: 1 },
+      ...[...watched].map((metric) => ({ metric })),
     ].filter(Boolean);
     const r = await post({ ...plan(), gates });
     dispatchEvent(new Event("rolloutstart"));
@@ -143,6 +169,7 @@ export function startRollout(what, { confirm, force } = {}) {
         h("div", { class: "fields" }, field("Waves", waves), field("Watch each for", bake)),
       reach,
       h("p", { class: "hint" }, "Client errors and failing health checks always roll it back."),
+      metrics,
       isFixed
         ? hint("To choose other waves or gates, save it as a draft and roll that out.")
         : [

@@ -14,6 +14,7 @@ import {
   since,
 } from "./dom.js";
 import { call, get, peek, probe, queryOf } from "./http.js";
+import { outcomeCards } from "./outcomes.js";
 import {
   banner,
   card,
@@ -101,7 +102,8 @@ const standing = (r) =>
 function whyOf(r) {
   if (!r.why) return "";
   if (r.state === "waiting") return sentence(`It waits ${r.why}`);
-  const why = sentence(r.gate ? r.why.replace(`${r.gate}: `, "") : r.why);
+  const text = r.gate ? r.why.replace(`${r.gate}: `, "") : r.why;
+  const why = r.gate === "metric" ? `${text}.` : sentence(text); // a name keeps its case
   return r.state === "held" ? `${why} It resumes automatically once that is resolved.` : why;
 }
 
@@ -172,7 +174,9 @@ const waves = (r) =>
         stated(tone, h("b", { class: "cut", title: waveName(r, w) }, waveName(r, w))),
         w.units ? share(w) : meter([[Number(i < r.wave), tone === "bad" ? "bad" : "good"]]),
         line(
-          h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
+          w.compares === "nothing"
+            ? hint("No control group")
+            : h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
           hint(waveTime(r, i + 1)),
         ),
       );
@@ -210,10 +214,10 @@ function gates(r, send) {
           r.gates.map(
               (g) => reason(
                   TONES[g.verdict] || "idle",
-                  GATES[g.gate],
+                  g.metric ? `The metric ${g.metric}` : GATES[g.gate],
                   [
                       (g.query || g.hook) && h("span", { class : "mono" }, g.query || g.hook),
-                      g.why ? sentence(g.why) : "No answer yet.",
+                      !g.metric && (g.why ? sentence(g.why) : "No answer yet."),
                       g.gate === "clients" && r.reporters &&
                           `Only the clients of ${r.reporters.join(", ")} count.`,
                   ],
@@ -422,6 +426,7 @@ async function detail(view, again) {
       stillRunning(r),
       waves(r),
     ],
+    outcomeCards(r),
     h(
       "div",
       { class: "railed" },
@@ -479,7 +484,7 @@ async function list(view) {
 /** @param {import("./view.js").View} view */
 export function rollouts(view) {
   // Each section is redrawn separately, so a countdown does not replace a button under the pointer.
-  const parts = [0, 1, 2].map(() => h("div", { class: "stack" }));
+  const parts = [0, 1, 2, 3].map(() => h("div", { class: "stack" }));
   let reads = 0,
     drawn = 0;
   async function read() {

@@ -65,6 +65,12 @@ def test_web_ui():
             notifying = servers.enter_context(sealed_node(args=("--bcrypt-cost", "4")))
             Team(enable_auth(notifying), "shop")
             environment["PAGE_NOTIFY"] = notifying.url
+        if wanted("outcomes_"):
+            judging = servers.enter_context(sealed_node(args=(
+                "--bcrypt-cost", "4", "--rollout-step-ms", "50",
+                "--outcome-interval-ms", "100")))
+            environment["PAGE_OUTCOMES"] = json.dumps({
+                "url": judging.url, "tokens": Team(enable_auth(judging), "shop").tokens})
         if wanted("rotation_"):
             environment["PAGE_ROTATION"] = servers.enter_context(rotating())
         if wanted("flags_report_a_split"):

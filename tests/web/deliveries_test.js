@@ -1,7 +1,7 @@
 // Who runs what, during and after a rollout, as a project's members see it.
 const assert = require("node:assert");
-const { TextDecoderStream } = require("node:stream/web");
 const { becomes, close, inspect, openShop } = require("./browser.js");
+const { connect } = require("./instance.js");
 
 const SHOP = process.env.PAGE_SHOP;
 const KEY = "checkout/workers";
@@ -12,36 +12,6 @@ async function post(page, path, data, method = "POST") {
   const answer = await page.request.fetch(`${SHOP}/v1/${path}`, options);
   assert.ok(answer.ok(), `${path}: ${await answer.text()}`);
   return answer.json();
-}
-
-/**
- * An instance that acknowledges each view until it is frozen.
- * @param {string} key @param {string} host
- */
-async function connect(key, host) {
-  const instance = { frozen: false, stop: new AbortController() };
-  const headers = { authorization: `Bearer ${key}`, "content-type": "application/json" };
-  const { body } = await fetch(`${SHOP}/v1/subscribe?prefix=${KEY}&resolve=true&runs=0`, {
-    headers: { ...headers, "x-confman-client": `till; instance=${host}; host=${host}` },
-    signal: instance.stop.signal,
-  });
-  async function follow() {
-    let text = "",
-      stream = "";
-    for await (const part of body.pipeThrough(new TextDecoderStream())) {
-      const lines = (text + part).split("\n");
-      text = lines.pop();
-      for (const line of lines.filter((x) => x.startsWith("data: "))) {
-        const message = JSON.parse(line.slice("data: ".length));
-        stream = stream || message.stream;
-        if (message.type !== "view" || instance.frozen) continue;
-        const ack = JSON.stringify({ type: "ack", revision: message.revision });
-        await fetch(`${SHOP}/v1/subscribe/${stream}`, { method: "POST", headers, body: ack });
-      }
-    }
-  }
-  follow().catch((e) => assert.equal(e.name, "AbortError"));
-  return instance;
 }
 
 /** @param {any} page @returns {Promise<string[]>} the column "Runs" of the connected instances */
@@ -70,7 +40,7 @@ module.exports = {
     const till = { environment: "prod", name: "till" };
     const { key } = await post(owner, "projects/checkout/keys", till);
     const instances = {};
-    for (const host of ["a", "b", "c", "d"]) instances[host] = await connect(key, host);
+    for (const host of ["a", "b", "c", "d"]) instances[host] = await connect(SHOP, KEY, key, host);
     const whoRunsWhat = `#/deliveries?kind=key&find=${KEY}&environment=prod&client=till`;
     await developer.visit(whoRunsWhat);
     await becomes(() => runs(developer), Array(4).fill("12 version 1"));

@@ -43,6 +43,7 @@ const tests = {
   ...require("./projects_test.js"),
   ...require("./issuers_test.js"),
   ...require("./notifications_test.js"),
+  ...require("./outcomes_test.js"),
   ...require("./environments_test.js"),
   ...require("./emergency_test.js"),
   ...require("./deliveries_test.js"),
