@@ -44,7 +44,8 @@ class Case(ProjectTest):
     def reach(self, state: str, wave: int, says: str = "") -> dict[str, Any]:
         def reached() -> Any:
             r = self.status()
-            return (r["state"], r["wave"]) == (state, wave) and says in r["outcomes"][0]["why"] and r
+            is_there = (r["state"], r["wave"]) == (state, wave)
+            return is_there and says in r["outcomes"][0]["why"] and r
         return wait_until(reached, SECONDS, f"{state} in wave {wave}, with {says!r}")
 
     def report(self, **groups: list) -> None:
@@ -71,7 +72,7 @@ class DecisionTest(Case):
         self.assertEqual((r["gate"], outcome["verdict"], outcome["new"], outcome["control"]), (
             "metric", "breaks", dict(count=6400, mean=0.03), dict(count=6400, mean=0.01)))
         sentence = outcome["why"]
-        self.assertRegex(sentence, r"^failed is 3[.0]*% with the new value .* 1[.0]*% in the control")
+        self.assertRegex(sentence, r"^failed is 3.0% with the new value .* 1.0% in the control")
         self.assertEqual(self.cli.expect(1, "rollout", "status", self.id, "--wait").output.count(
             sentence), 1)
         self.assertEqual(self.cli.must("rollout", "status", self.id).count(sentence), 2)
@@ -96,16 +97,17 @@ class DecisionTest(Case):
         self.start()
         log = self.reach("held", 1, "no outcomes yet")["log"]
         self.assertIn("no outcomes yet", log[-1]["why"])
-        for count in 640, 1280:
-            self.report(new=cells(10)[1:] + [[0, 10, 5, 5]], control=cells(10)[1:] + [[0, 10, 5, 5]])
-            wait_until(lambda n=count: self.status()["outcomes"][0].get("new", {}).get("count") == n,
-                       SECONDS, "the outcomes are stored")
+        few = [[0, 10, 5, 5], *cells(10)[1:]]
+        for count in "(640 outcomes)", "(1,280 outcomes)":
+            self.report(new=few, control=few)
+            self.reach("held", 1, count)
         r = self.status()
         outcome, = r["outcomes"]
         self.assertEqual((r["why"], r["log"]), ("metric: failed needs more outcomes", log))
         self.assertEqual((outcome["verdict"], r["gates"][-1]["verdict"]), ("holds", "holds"))
         self.assertGreater(outcome["more"], 1280)
-        self.assertRegex(self.cli.must("rollout", "status", self.id), r"metric +holds +failed .* more")
+        self.assertRegex(self.cli.must("rollout", "status", self.id),
+                         r"metric +holds +failed .* more")
         self.cli.must("rollout", "next", self.id)
         self.reach("held", 2)
 
@@ -197,10 +199,10 @@ class StartTest(Case):
             422, "rollout_gate", self.root, "POST", "rollouts?environment=prod",
             self.plan(changes=[dict(kind="flag", key="loose", value=ON)])))
         for way in (), ("--draft",):
-            self.assertIn("add --rollout", self.cli.expect(
-                2, *"flag set checkout --percentage 100 -e prod --watch failed".split(), *way).output)
-        self.refused(400, "bad_request", self.developer, "POST", "txn?environment=prod&watch=failed",
-                     dict(changes=self.plan()["changes"]))
+            words = "flag set checkout --percentage 100 -e prod --watch failed".split()
+            self.assertIn("add --rollout", self.cli.expect(2, *words, *way).output)
+        self.refused(400, "bad_request", self.developer, "POST",
+                     "txn?environment=prod&watch=failed", dict(changes=self.plan()["changes"]))
         self.assertEqual(self.developer.get("rollouts")["items"], [])
 
     def test_every_way_of_starting_takes_watch_and_gets_the_metrics_that_always_watch(self) -> None:
