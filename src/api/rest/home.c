@@ -57,6 +57,7 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_CAS,
         ROUTE_CA,
         ROUTE_CA_GRANTS,
+        ROUTE_PROJECT_METRICS,
     };
     /* Secret requests go to the home region, except that each region seals and unseals itself. */
     if (c->secret)
