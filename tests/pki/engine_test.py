@@ -22,6 +22,7 @@ class Case(ProjectTest):
     is_audited = True
     billing: Team
     openssl: Openssl
+    key_file: str
     count = 0
 
     @classmethod
@@ -30,6 +31,7 @@ class Case(ProjectTest):
         super().setUpClass()
         cls.billing = Team(cls.root, "billing")
         cls.openssl = Openssl(cls.node.folder)
+        cls.key_file = os.path.join(cls.node.folder, "seal.key")
 
     def setUp(self) -> None:
         Case.count += 1
@@ -86,6 +88,7 @@ class IssueTest(Case):
         request, good = self.openssl.request, self.openssl.request(self.host, "IP:10.1.2.3")[0]
         lines = good.splitlines(True)
         forged = "".join(lines[:-3] + [lines[-3].swapcase()] + lines[-2:])
+        more: Any
         for csr, more, status, code, says in (
                 (request("example.org")[0], {}, 422, "certificate_refused", "example.org"),
                 (request(self.host, "DNS:x.org")[0], {}, 422, "certificate_refused", "x.org"),
@@ -284,12 +287,12 @@ class CaTest(Case):
         self.assertGreater(*map(self.openssl.crl_number, (self.pem("crl"), before)))
         backup = backups.save(self.node, "backup", "--user", "root:pw")
         self.assertRegex(backups.confman("snapshot", "verify", backup, "--seal-key-file",
-                                         self.node.key_file), "pki_ca_keys +[1-9]")
-        copy = Node(args=["--seal-key-file", self.node.key_file])
+                                         self.key_file), "pki_ca_keys +[1-9]")
+        copy = Node(args=["--seal-key-file", self.key_file])
         self.addCleanup(copy.close)
         backups.confman("snapshot", "restore", backup, "--data-dir", copy.data)
         new_key = make_key(copy.folder)
-        old_key = self.node.key_file
+        old_key = self.key_file
         for keys in ([old_key], [new_key, "--seal-key-file-previous", old_key], [new_key]):
             copy.args = ["--seal-key-file", *keys]
             copy.start()
@@ -375,11 +378,10 @@ class SeparationTest(Case):
         ours = self.openssl.file(self.app.post("certificates", dict(csr=csr))["certificate"] + key)
         theirs = self.openssl.file(self.openssl.sign(csr, company) + key)
         trusted = self.openssl.file(company[0])
-        node = Node(args=["--seal-key-file", self.node.key_file])
+        node = Node(args=["--seal-key-file", self.key_file])
         self.addCleanup(node.close)
-        peer = "https://127.0.0.1:%d" % node.peer_port
-        node.args += ["--listen", "http://%s,https://127.0.0.1:%d" % (node.endpoint,
-                                                                     secure := free_port()),
+        peer, secure = "https://127.0.0.1:%d" % node.peer_port, free_port()
+        node.args += ["--listen", "http://%s,https://127.0.0.1:%d" % (node.endpoint, secure),
                       "--cert-file", theirs, "--key-file", theirs, "--trusted-ca-file", trusted,
                       "--client-cert-auth", "--peer-cert-file", theirs, "--peer-key-file", theirs,
                       "--peer-trusted-ca-file", trusted, "--listen-peers", peer,
