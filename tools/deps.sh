@@ -22,7 +22,7 @@ test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-c
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
       python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
-      python3-psycopg2 python3-redis python3-confluent-kafka python3-botocore libfaketime"
+      python3-psycopg2 python3-redis python3-confluent-kafka python3-botocore libfaketime lego"
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
        dnsperf chromium-headless-shell fonts-dejavu-core fonts-inter g++ pkg-config
@@ -30,7 +30,7 @@ check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy 
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl musl-tools mariadb-server-core mariadb-client-core
-        systemd systemd-container libnss-systemd build-essential debhelper dpkg-dev"
+        systemd systemd-container libnss-systemd build-essential debhelper dpkg-dev certbot caddy"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }
@@ -102,7 +102,7 @@ for p in $missing; do
     case "$p" in
     etcd-server) services="$services etcd" ;;
     postgresql-15) services="$services postgresql" ;;
-    unbound | haproxy | redis-server) services="$services $p" ;;
+    unbound | haproxy | caddy | redis-server) services="$services $p" ;;
     nginx-light) services="$services nginx" ;;
     esac
 done

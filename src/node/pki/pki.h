@@ -121,6 +121,9 @@ struct pki_order {
     const struct cert_profile *intermediate;
     struct span client, instance;
 };
+/* Applies the order's role to it. `csr` is NULL if the server makes the key. */
+enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr,
+                         struct pki_role *role, struct cert_profile *out) MUST_CHECK;
 struct pki_issued {
     struct pki_certificate record;
     struct span der, private_key;

@@ -88,9 +88,6 @@ enum err pki_hold_signer(struct pki_work *w, size_t issuer, struct x509_signer *
 
 /* ---- issue.c, records.c ---- */
 
-/* Applies the order's role to it. `csr` is NULL if the server makes the key. */
-enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr,
-                         struct pki_role *role, struct cert_profile *out) MUST_CHECK;
 enum err pki_put_certificate(struct pki_work *w, const struct pki_certificate *c) MUST_CHECK;
 /* True if an unexpired certificate of the CA has this issuer, or any if `issuer_id` is empty. */
 bool pki_is_in_use(struct node *n, const struct pki_ca *ca, struct span issuer_id);

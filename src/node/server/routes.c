@@ -31,7 +31,7 @@ const struct http_api server_http_apis[] = {
       eureka_handle_request,
       { "eureka", .problem = http_build_eureka_error } },
     { mcp_handles_path, call_handle_mcp_request, { "mcp", .problem = mcp_build_error } },
-    { acme_handles_path, acme_handle_request, { "acme", .problem = http_build_error } },
+    { acme_handles_path, acme_handle_request, { "acme", .problem = acme_build_error } },
     { rest_handles_path, call_accept_rest, { "rest", .problem = http_build_error } },
     { NULL, NULL, { "rest", .problem = http_build_error } },
 };

@@ -9,6 +9,7 @@
 #include "node/server/server_int.h"
 #include "base/check.h"
 #include "io/process/process.h"
+#include "node/acme/acme.h"
 #include "node/audit/audit.h"
 #include "node/backup/backup.h"
 #include "node/consul/consul.h"
@@ -132,6 +133,7 @@ static const struct subsystem *const subsystems[] = {
     &identity_subsystem,
     &secrets_subsystem,
     &pki_subsystem,
+    &acme_subsystem,
     &vault_subsystem,
     &region_subsystem,
     &providers_subsystem,

@@ -25,7 +25,7 @@ EXPECTED = {("getRegionHealth", "unhealthy")}
 # Their examples need what the samples lack: regions, TLS, an issuer, clients, a real proof, a
 # database, a bucket, or another state of the seal or of a rollout.
 MAY_BE_REFUSED = set("""
-    sendToStream deleteSink getBatch
+    sendToStream deleteSink getBatch getAcmeBinding
     resumeBatch startOidcLogin finishOidcLogin startOidcLogout logIn
     confirmSealCopy uploadSnapshot forceLock
     backChannelLogout initSeal importSeal initMesh issueCertificate cancelMemberChange
