@@ -3,12 +3,14 @@ server with the data that the samples refer to."""
 import collections
 import json
 import os
+import pathlib
 import re
 import shlex
 import shutil
 import subprocess
 
 from lib.node import confman_bin
+from lib.pki import Openssl
 from lib.seal import make_key
 
 Verb = collections.namedtuple("Verb", "name effect dry_run yes options")
@@ -62,6 +64,10 @@ config set team/a 1 --environment child
 config set team/b 1 --environment child
 project share team config a --with friend
 project metric set team failed --rate --margin 0.01
+pki create internal
+pki allow internal --project team -e child --names *.team.test
+pki create spare
+pki allow spare --project friend -e child --names friend.test
 project key add team --environment child --public --name web --origin https://a.example
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this
@@ -78,6 +84,18 @@ cluster finalize
 issuer add other other --keys-file jwks.json
 issuer list
 issuer remove k8s
+pki create fresh
+pki import fresh ca.pem --key-file ca.key --replace
+pki replace spare
+pki list
+pki show internal
+pki allow spare --project team -e child --names spare.test
+pki disallow spare --project friend -e child
+pki remove spare
+certificate issue a.team.test --project team -e child --dir tls
+certificate list
+certificate revoke {serial}
+certificate trust internal
 project create other
 project list
 project show team
@@ -406,8 +424,10 @@ below p/
 burst 7
 by ann
 change-log why
+ca internal
 client c
 commit 7
+common-name n
 configs p/
 definition '{{"percentage": 100}}'
 default-variant off
@@ -431,6 +451,9 @@ grace 7
 hook h
 hours 'mon-fri 08:00-15:00'
 id i7
+ips 10.0.0.0/8
+key-bits 384
+key-type ed25519
 key-ttl 7
 kind flag
 lease {lease}
@@ -438,10 +461,12 @@ limit 1
 max 7
 max-bytes 7
 max-keys 7
+max-ttl 700000
 metadata a=b
 min 7
 minutes 7
 name n
+names n.test
 namespace n
 new-password-file flag.json
 ns n
@@ -516,7 +541,8 @@ class Fixture:
         self.node = node
         self.folder = os.path.join(node.folder, "work")
         self.names = {"flag": FLAG % "on", "peer": node.peer_port, "draft": 1, "instance": "i",
-                      "lease": 1, "key": "k", "member": 1, "receiver": node.url + "/hook"}
+                      "lease": 1, "key": "k", "serial": "01",
+                      "member": 1, "receiver": node.url + "/hook"}
         for name, text in FILES.items():
             os.makedirs(os.path.dirname(os.path.join(self.folder, name)), exist_ok=True)
             with open(os.path.join(self.folder, name), "w", encoding="utf-8") as f:
@@ -541,8 +567,12 @@ class Fixture:
     def populate(self, service=True):
         for line in SETUP.strip().splitlines():
             self.output(line)
+        for name, text in zip(("ca.pem", "ca.key"), Openssl(self.node.folder).root("own")):
+            pathlib.Path(self.folder, name).write_text(text)
         self.names.update(
             draft=json.loads(self.output("draft list --json"))["items"][0]["id"],
+            serial=json.loads(self.output("certificate issue b.team.test --project team -e child "
+                                          "--dir first --json"))["serial"],
             lease=json.loads(self.output("lease grant 600 --json"))["id"],
             key=re.search(r"_robot_([0-9a-f]{8})_",
                           self.output("service-account key add robot")).group(1),

@@ -23,7 +23,7 @@
 #include "io/file/file.h"
 #include "io/process/process.h"
 
-enum { PRIVATE_MODE = 0600, NS_PER_MS = 1000000 };
+enum { PRIVATE_MODE = 0600, PUBLIC_MODE = 0644, NS_PER_MS = 1000000 };
 #define SAME_MODE ((mode_t)(-1))
 #define SAME_USER ((uid_t)(-1))
 #define SAME_GROUP ((gid_t)(-1))
@@ -39,8 +39,8 @@ struct output {
 };
 
 struct files {
-    struct output items[3 * OPTIONS_LIST_MAX];
-    size_t n;
+    struct output items[3 * OPTIONS_LIST_MAX + CERTIFICATE_FILES];
+    size_t n, n_rendered;
 };
 
 struct rendered_file {
@@ -223,6 +223,11 @@ int files_read_options(const struct options *o, struct arena *arena, struct file
                 status = add_output(files, o, path, arena);
         }
     }
+    files->n_rendered = files->n;
+    const char *dir = option_text(o, "certificate-dir");
+    for (int i = 0; dir && i < CERTIFICATE_FILES && status == EXIT_DONE; i++)
+        status =
+            add_output(files, o, arena_format(arena, "%s/%s", dir, certificate_files[i]), arena);
     if (status == EXIT_DONE && !o->command && !files->n)
         return cli_error(EXIT_USAGE, "run: wants a program after --, or files to write; see "
                                      "confman run --help");
@@ -233,7 +238,7 @@ int files_read_options(const struct options *o, struct arena *arena, struct file
 
 size_t files_count(const struct files *files)
 {
-    return files->n;
+    return files->n_rendered;
 }
 
 /* ---- writing ---- */
@@ -348,6 +353,18 @@ static int write_file(struct output *out, const char *path, int flags,
     if (fd >= 0)
         close(fd);
     return status;
+}
+
+int files_write_as(struct files *files, const char *name, const char *path, bool is_private,
+                   struct span value)
+{
+    const struct output *named = files ? find_output(files, span_text(name)) : NULL;
+    struct output out = named ? *named : plain_output(name);
+    if (out.mode == SAME_MODE && !is_private)
+        out.mode = PUBLIC_MODE;
+    unlink(path);
+    return write_file(&out, path, O_CREAT | O_EXCL | O_DSYNC,
+                      &(struct rendered_file){ path, KIND_PLAIN, value });
 }
 
 /* Linux tells this from version 5.8. */

@@ -14,7 +14,11 @@ struct files;
 /* Prints an error and returns EXIT_USAGE if a mode or an owner cannot be set, or if a file would
  * overwrite a device, a pipe, a template, the cache file or the cache's key file. */
 int files_read_options(const struct options *o, struct arena *arena, struct files **out);
-size_t files_count(const struct files *files);
+size_t files_count(const struct files *files); /* without those of a certificate */
+/* Writes and syncs a file at `path`, with the mode and owner that the options give to `name`.
+ * `files` may be NULL. */
+int files_write_as(struct files *files, const char *name, const char *path, bool is_private,
+                   struct span value);
 /* Writes the program's files and removes obsolete ones. No file is replaced if any of them cannot
  * be written, or if a file with a secret would be stored on disk instead of in a memory file system
  * such as tmpfs. */

@@ -100,6 +100,26 @@ static int check_reload_timeout(const struct options *o, const struct on_change 
     return EXIT_DONE;
 }
 
+static int check_certificate_options(const struct options *o)
+{
+    static const char *const parts[] = { "certificate-dir", "certificate-ttl", "certificate-port",
+                                         "certificate-ca" };
+    bool wanted = option_given(o, "certificate");
+    for (size_t i = 0; i < sizeof(parts) / sizeof(parts[0]); i++)
+        if (!wanted && option_given(o, parts[i]))
+            return cli_error(EXIT_USAGE, "run: --%s has no effect without --certificate", parts[i]);
+    if (wanted && !option_text_or(o, "certificate-dir", "")[0])
+        return cli_error(EXIT_USAGE, "run: --certificate needs --certificate-dir for its files");
+    if (wanted && !o->project)
+        return cli_error(EXIT_USAGE, "run: certificates belong to a project; use an application's "
+                                     "key, or give --project and -e");
+    if (option_number(o, "certificate-port") > UINT16_MAX)
+        return cli_error(EXIT_USAGE, "run: --certificate-port must be at most 65535");
+    if (option_flag(o, "once") && option_given(o, "certificate-port"))
+        return cli_error(EXIT_USAGE, "run: --certificate-port cannot be used with --once");
+    return EXIT_DONE;
+}
+
 int run_check_options(const struct options *o, struct on_change *change)
 {
     int status = take_action(o, change);
@@ -109,6 +129,8 @@ int run_check_options(const struct options *o, struct on_change *change)
         status = service_registration_validate_options(o);
     if (status == EXIT_DONE)
         status = check_secret_options(o, change);
+    if (status == EXIT_DONE)
+        status = check_certificate_options(o);
     if (status == EXIT_DONE)
         status = check_reload_timeout(o, change);
     if (status == EXIT_DONE)

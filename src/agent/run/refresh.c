@@ -50,6 +50,15 @@ static bool is_restart_too_early(const struct running *r)
            (r->stopping || r->started_ms + r->gap_ms > loop_clock_us() / 1000);
 }
 
+void running_refresh(struct running *r, bool renewing)
+{
+    /* This reload or restart also judges the values if no earlier one has done so. */
+    r->refreshing =
+        r->change.action == ACTION_RESTART ? r->refreshing || !r->unproven : !r->interrupted;
+    r->renewing = renewing;
+    running_notify(r);
+}
+
 static void on_refresh_due(void *context)
 {
     struct running *r = context;
@@ -73,10 +82,7 @@ static void on_refresh_due(void *context)
         instances_use(r->instances, json_incref(latest));
     } else if (usable && write_expanded(r, &next)) {
         instances_use(r->instances, json_incref(latest));
-        /* This reload or restart also judges the values if no earlier one has done so. */
-        r->refreshing =
-            r->change.action == ACTION_RESTART ? r->refreshing || !r->unproven : !r->interrupted;
-        running_notify(r);
+        running_refresh(r, false);
     } else {
         retry_later(r);
     }
@@ -87,6 +93,10 @@ static void on_refresh_due(void *context)
 void refresh_on_reload_ended(struct running *r, int status)
 {
     struct buf previous;
+    if (r->renewing) {
+        certificate_on_reload_ended(r->certificate, status);
+        return;
+    }
     if (!status) {
         r->refresh_gap_ms = 0;
         return;

@@ -191,14 +191,21 @@ static const char *stale_variables(const struct running *r, struct arena *arena)
 static void tell(struct running *r, const char *problem)
 {
     struct arena arena;
-    if (!problem && (r->unproven || r->unusable))
+    const char *unserved;
+    bool is_settled = certificate_is_settled(r->certificate, &unserved);
+    if (!problem && (r->unproven || r->unusable || !is_settled))
         return;
     arena_open(&arena, &cli_heap);
-    const char *stale = problem ? NULL : stale_variables(r, &arena);
+    const char *stale = problem ? NULL : unserved ? unserved : stale_variables(r, &arena);
     enum confman_code code = stale ? confman_report_restart(r->copy, r->revision, stale)
                                    : confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
     arena_close(&arena);
+}
+
+void running_report(struct running *r)
+{
+    tell(r, NULL);
 }
 
 static void act(struct running *r);
@@ -219,7 +226,8 @@ static void on_unready(void *context)
     if (r->reload && r->refreshing)
         loop_timer_set(r->loop, &r->unready, loop_clock_us() / 1000 + QUIET_MS);
     else if (r->refreshing && r->change.action == ACTION_RESTART)
-        cli_error(EXIT_DONE, "run: the check has not passed since the restart for other instances");
+        cli_error(EXIT_DONE, "run: the check has not passed since the restart for %s",
+ r->renewing ? "a new certificate" : "other instances");
     else if (r->unproven && !r->ending && !r->reload)
         refuse(r, "its check has not passed since its restart or reload");
 }
@@ -301,6 +309,7 @@ static int start(struct running *r)
         return cli_error(EXIT_REFUSED, "run: no process can be started");
     }
     service_registration_start(r->served);
+    certificate_on_start(r->certificate);
     /* Without a check, only the reload command can show that a rollout's values work. A
      * program that was started elsewhere has not read the files yet. */
     if (r->change.action == ACTION_EXEC && !r->served && (r->now.staged || !r->o->command))
@@ -462,6 +471,7 @@ static void warn_of_stale_variables(const struct running *r)
 
 void running_notify(struct running *r)
 {
+    r->notified_ms = loop_clock_us() / 1000;
     if (r->change.action == ACTION_RESTART)
         restart(r);
     else if (r->change.action == ACTION_SIGNAL)
@@ -836,9 +846,11 @@ int running_supervise(struct running *r)
     r->reload_timeout = (struct loop_timer){ .callback = on_reload_timeout, .context = r };
     r->loop = loop_open(&cli_heap);
     r->served = service_registration_open(r->o, r->client, r->loop);
+    certificate_start(r->certificate);
     if (status == EXIT_DONE)
         status = start(r);
     if (status != EXIT_DONE) {
+        certificate_stop(r->certificate);
         service_registration_close(r->served);
         loop_close(r->loop);
         return status;
@@ -859,6 +871,7 @@ int running_supervise(struct running *r)
     refresh_start(r);
     loop_run(r->loop, no_more, NULL, 0);
     refresh_stop(r);
+    certificate_stop(r->certificate);
     loop_unwatch(r->loop, r->signals);
     loop_unwatch(r->loop, confman_copy_fd(r->copy));
     loop_timer_clear(r->loop, &r->due);

@@ -1,6 +1,7 @@
 /* run: `confman run`, which starts a program with its configs and supervises it. */
 #pragma once
 #include "base/buf.h"
+#include "base/cert.h"
 #include "cli/options.h"
 #include "io/cipher/cipher.h"
 
@@ -10,6 +11,36 @@ int run_run(const struct options *o, struct arena *arena);
  * others, and NULL if there is no intact file. */
 const char *run_cached_environment(const struct options *o, const char *project,
                                    struct arena *arena);
+
+/* With --certificate-dir, the cache file is in that folder, so that the program can start with its
+ * certificate when no server answers. */
+void run_default_cache_file(struct options *o, struct arena *arena);
+
+/* ---- certificate_dir.c, which `confman certificate issue` uses too ---- */
+
+struct certificate_order {
+    const char *names; /* separated by commas */
+    const char *ca;    /* may be NULL */
+    int64_t ttl_s;     /* -1 for that of the grant */
+};
+enum cert_name_type certificate_name_type(const char *name);
+/* Makes a key, and the body of POST /v1/certificates, on any thread. Returns NULL or a message. */
+const char *certificate_order_write(const struct certificate_order *order, struct arena *arena,
+                                    struct span *key, struct span *body);
+
+enum { CERTIFICATE_CHAIN = 2, CERTIFICATE_FILES = 4 }; /* Those before the chain hold the key. */
+extern const char *const certificate_files[CERTIFICATE_FILES];
+struct certificate_dir {
+    const char *path;
+    struct files *files; /* has the modes and owners; may be NULL */
+};
+/* Creates and locks the folder. Both functions print errors, and return an exit status. */
+int certificate_dir_open(const struct certificate_dir *d, struct arena *arena);
+/* Replaces all files at once. `issued` is the server's response, and `note` is kept with them. */
+int certificate_dir_write(const struct certificate_dir *d, struct span key,
+                          const struct json_t *issued, const char *note, struct arena *arena);
+
+/* ---- the rest ---- */
 
 /* What --on-change asks for. ACTION_WRITE, the default without a program, only writes the files. */
 struct on_change {

@@ -49,6 +49,9 @@ struct running {
     bool refreshing;
     bool interrupted; /* the reload command was killed before it had judged the current values */
     int64_t refresh_gap_ms; /* the pause after a failed refresh, which doubles; otherwise 0 */
+    bool renewing;          /* That refresh is for a certificate, and not for instances. */
+    int64_t notified_ms;
+    struct certificate *certificate; /* NULL without --certificate */
     struct files *files;
     struct templates *templates;
     struct instances *instances;
@@ -68,9 +71,28 @@ int running_write_once(struct running *r);
 void running_notify(struct running *r);
 /* Notes that a change waits for the reload command, and kills the command if it is overdue. */
 void running_defer_change(struct running *r);
+/* Reports the current values again, because the state of the certificate has changed. */
+void running_report(struct running *r);
+
+/* ---- certificate.c and certificate_proof.c; `c` may be NULL ---- */
+
+/* Reads the options, and sets the program's variables. Returns an exit status. */
+int certificate_open(struct running *r, struct arena *arena);
+/* Sees to it that the files hold a valid certificate. Returns an exit status. */
+int certificate_prepare(struct certificate *c);
+void certificate_start(struct certificate *c);
+void certificate_stop(struct certificate *c);
+void certificate_close(struct certificate *c);
+void certificate_on_start(struct certificate *c); /* of the program */
+void certificate_on_reload_ended(struct certificate *c, int status);
+/* False while a started program has not shown a certificate yet. *problem is a sentence if it does
+ * not serve the current one, or NULL. */
+bool certificate_is_settled(const struct certificate *c, const char **problem);
 
 /* ---- refresh.c ---- */
 
+/* Notifies the program of other instances or, if `renewing`, of another certificate. */
+void running_refresh(struct running *r, bool renewing);
 void refresh_start(struct running *r);
 void refresh_stop(struct running *r);
 /* Call when a reload command ends that was run with `refreshing` set. */

@@ -155,6 +155,8 @@ static int read_options(struct running *r, struct arena *arena)
         strcasecmp(o->consistency, "serializable") != 0)
         return cli_error(EXIT_USAGE, "run: --consistency must be session or serializable");
     if (status == EXIT_DONE)
+        status = certificate_open(r, arena);
+    if (status == EXIT_DONE)
         status = templates_load(o, arena, &r->templates);
     if (status == EXIT_DONE)
         status = files_read_options(o, arena, &r->files);
@@ -179,6 +181,8 @@ int run_run(const struct options *o, struct arena *arena)
         status = follow(&r, arena);
     if (status == EXIT_DONE)
         status = instances_follow(r.instances, o, r.client, r.cache.path, r.offline);
+    if (status == EXIT_DONE)
+        status = certificate_prepare(r.certificate);
     process_group_open(&r.group);
     if (status == EXIT_DONE)
         status = option_flag(o, "once") ? running_write_once(&r) : running_supervise(&r);
@@ -191,6 +195,7 @@ int run_run(const struct options *o, struct arena *arena)
     rendered_close(&r.good);
     buf_close_wiped(&r.started_variables);
     last_good_cache_close(&r.cache);
+    certificate_close(r.certificate);
     instances_close(r.instances);
     confman_copy_close(r.copy);
     confman_close(r.client);

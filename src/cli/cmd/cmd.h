@@ -47,7 +47,8 @@ extern const struct cli_command project_command, config_command, environment_com
     cluster_command, status_command, doctor_command, settings_command, member_command,
     value_command, region_command, snapshot_command, seal_command, timeline_command, audit_command,
     alarm_command, hash_command, defrag_command, sink_command, mirror_command, completion_command,
-    init_command, join_command, join_token_command, ca_command, reset_root_command, sync_command;
+    init_command, join_command, join_token_command, ca_command, reset_root_command, sync_command,
+    pki_command, certificate_command;
 
 /* shared_options.c */
 extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,

@@ -542,6 +542,8 @@ int short_names_expand(struct options *o, struct arena *arena)
         o->project = NULL;
     if (o->verb->names.kind == NAMES_PROJECT)
         return insert_project(o, unselected ? SPAN_NONE : credentials_key_project(o), arena);
+    if (o->verb->run == run_run)
+        run_default_cache_file(o, arena);
     if (o->verb->run == run_run && !unselected)
         status = load_record_for_run(o, arena);
     else if (o->project)

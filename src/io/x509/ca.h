@@ -57,7 +57,7 @@ struct x509_facts {
     int64_t from_s, until_s;
     bool is_ca, is_self_signed;
 };
-/* Reads the first certificate of a PEM text, or one in DER. It is too slow for each issuance. */
+/* Reads the first certificate of a chain in PEM or DER. It is too slow for each issuance. */
 bool x509_read_facts(struct span certificate, struct arena *arena, struct x509_facts *out);
 
 /* A parsed CA certificate with its chain and key. It never changes, and threads may share it. */
@@ -114,3 +114,5 @@ struct x509_crl_spec {
 /* The result is empty if a serial number is malformed. */
 struct span x509_sign_crl(const struct x509_signer *signer, const struct x509_crl_spec *spec,
                           struct arena *arena);
+/* True if a CRL of the PEM text lists the serial number. Signatures are not checked. */
+bool x509_crls_list(struct span crls, struct span serial, struct arena *arena);

@@ -341,3 +341,19 @@ struct span x509_sign_crl(const struct x509_signer *s, const struct x509_crl_spe
     X509_CRL_free(list);
     return x509_take_output(out, good, arena);
 }
+
+bool x509_crls_list(struct span crls, struct span serial, struct arena *arena)
+{
+    struct span label, der;
+    bool found = false;
+    while (!found && x509_next_block(&crls, arena, &label, &der)) {
+        X509_CRL *list = x509_decode(der, ASN1_ITEM_rptr(X509_CRL));
+        const STACK_OF(X509_REVOKED) *all = list ? X509_CRL_get_REVOKED(list) : NULL;
+        for (int i = 0; !found && i < sk_X509_REVOKED_num(all); i++) {
+            const ASN1_INTEGER *one = X509_REVOKED_get0_serialNumber(sk_X509_REVOKED_value(all, i));
+            found = span_equal(x509_hex(x509_bytes(one), arena), serial);
+        }
+        X509_CRL_free(list);
+    }
+    return found;
+}

@@ -104,16 +104,63 @@ static const struct cli_option opt_host = {
     .text = "with --service: the address to register (default: this machine's address, as the "
             "server sees it)"
 };
+static const struct cli_option opt_certificate = {
+    "certificate", OPTION_TEXT, "NAME,...",
+    .text = "get a certificate for these names, renew it at half its lifetime, and then perform "
+            "the --on-change action"
+};
+static const struct cli_option opt_certificate_dir = {
+    "certificate-dir", OPTION_TEXT, "DIR",
+    .text = "keep key.pem, cert.pem, both.pem and trust.pem here, and by default the --cache-file. "
+            "The program gets CONFMAN_CERTIFICATE_FILE, CONFMAN_CERTIFICATE_KEY_FILE and "
+            "CONFMAN_CERTIFICATE_TRUST_FILE"
+};
+static const struct cli_option opt_certificate_ttl = {
+    "certificate-ttl", OPTION_SECONDS, "DURATION",
+    .text = "the certificate's lifetime (default: that of the grant)"
+};
+static const struct cli_option opt_certificate_ca = { "certificate-ca", OPTION_TEXT, "NAME",
+                                                      .text =
+                                                          "the CA, if several permit the names" };
+static const struct cli_option opt_certificate_port = {
+    "certificate-port", OPTION_NUMBER, "N",
+    .text = "the program counts as running only once a TLS handshake on this loopback port shows "
+            "the current certificate (default: --port; 0 checks nothing)"
+};
 
 static const struct cli_verb run_verbs[] = {
     { "[-- COMMAND...]", VERB_READS, run_run, .names = { NAMES_CONFIG, .option = "prefix" },
-      .options = { &opt_environment,    &opt_run_prefix, &opt_map,        &opt_file,
-                   &opt_secret,         &opt_namespace,  &opt_on_change,  &opt_reload_timeout,
-                   &opt_follow_secrets, &opt_spread,     &opt_cache_file, &opt_cache_key_file,
-                   &opt_client,         &opt_label,      &opt_service,    &opt_port,
-                   &opt_check,          &opt_drain,      &opt_host,       &opt_ns,
-                   &opt_tags,           &opt_zone,       &opt_template,   &opt_file_mode,
-                   &opt_file_owner,     &opt_run_once } },
+      .options = { &opt_environment,
+                   &opt_run_prefix,
+                   &opt_map,
+                   &opt_file,
+                   &opt_secret,
+                   &opt_namespace,
+                   &opt_on_change,
+                   &opt_reload_timeout,
+                   &opt_follow_secrets,
+                   &opt_spread,
+                   &opt_cache_file,
+                   &opt_cache_key_file,
+                   &opt_client,
+                   &opt_label,
+                   &opt_service,
+                   &opt_port,
+                   &opt_check,
+                   &opt_drain,
+                   &opt_host,
+                   &opt_ns,
+                   &opt_tags,
+                   &opt_zone,
+                   &opt_template,
+                   &opt_file_mode,
+                   &opt_file_owner,
+                   &opt_run_once,
+                   &opt_certificate,
+                   &opt_certificate_dir,
+                   &opt_certificate_ttl,
+                   &opt_certificate_ca,
+                   &opt_certificate_port } },
     { 0 },
 };
 

@@ -1,0 +1,258 @@
+/* Makes the program load a new certificate, and checks with a TLS handshake that it has.
+ *
+ * Until it has, the program is reported as needing a restart. That holds a rollout, but does not
+ * roll it back, because the configs are not at fault. */
+#include <time.h>
+#include "agent/run/certificate.h"
+#include "base/backoff.h"
+#include "base/check.h"
+#include "cli/message.h"
+#include "cli/output.h"
+#include "io/x509/ca.h"
+
+enum {
+    READING_MS = 1000, /* after a start or reload, in which the files are not replaced */
+    PROBE_MS = 200,
+    PROBE_TIMEOUT_MS = 5000,
+    GRACE_MS = 5000,    /* in which the old certificate may still be served */
+    SILENCE_MS = 30000, /* in which there may be no handshake at all */
+    REMIND_MAX_MS = 300000,
+};
+
+static int64_t now_ms(void)
+{
+    return loop_clock_us() / 1000;
+}
+
+/* Short-lived certificates have no time to lose. */
+static int64_t grace_ms(const struct certificate *c)
+{
+    return 2 * certificate_check_gap_ms(c) < GRACE_MS ? 2 * certificate_check_gap_ms(c) : GRACE_MS;
+}
+
+/* ---- notifying ---- */
+
+bool certificate_program_is_busy(const struct certificate *c)
+{
+    const struct running *r = c->r;
+    return r->reload || r->stopping || now_ms() < r->notified_ms + READING_MS ||
+           now_ms() < r->started_ms + READING_MS;
+}
+
+static void notify(struct certificate *c)
+{
+    c->remind_ms = 0;
+    running_refresh(c->r, true);
+}
+
+/* A restart is not repeated: it cuts connections, and the program has read its files anew. */
+static void remind_later(struct certificate *c)
+{
+    const struct running *r = c->r;
+    if (c->remind_ms || (r->change.action != ACTION_SIGNAL && r->change.action != ACTION_EXEC))
+        return;
+    c->remind_gap_ms = backoff_next_delay_ms(c->remind_gap_ms, grace_ms(c), REMIND_MAX_MS);
+    c->remind_ms = now_ms() + c->remind_gap_ms;
+}
+
+void certificate_remind_if_due(struct certificate *c)
+{
+    if (c->remind_ms && now_ms() >= c->remind_ms && !certificate_program_is_busy(c))
+        notify(c);
+}
+
+void certificate_on_reload_ended(struct certificate *c, int status)
+{
+    if (status) {
+        cli_error(EXIT_DONE,
+                  "run: the --on-change command has ended with status %d for certificate %s; "
+                  "retrying",
+                  status, c->serial);
+        remind_later(c);
+    }
+    if (!c->port) {
+        c->proof = status ? PROOF_OVERDUE : PROOF_GIVEN;
+        snprintf(c->problem, sizeof(c->problem),
+                 "its reload for certificate %s has failed; repair the reload, or restart it",
+                 c->serial);
+        running_report(c->r);
+    }
+}
+
+/* ---- judging ---- */
+
+static void await(struct certificate *c, int proof)
+{
+    c->proof = proof;
+    c->awaited_ms = now_ms();
+    snprintf(c->problem, sizeof(c->problem),
+             "it does not serve certificate %s yet, and is awaiting a reload or restart",
+             c->serial);
+    if (!c->dial)
+        loop_timer_set(c->r->loop, &c->probe, now_ms() + PROBE_MS / 4);
+}
+
+void certificate_on_written(struct certificate *c)
+{
+    c->remind_gap_ms = 0;
+    c->awaited_ms = now_ms();
+    if (c->port && c->proof != PROOF_OVERDUE) {
+        await(c, PROOF_AWAITED);
+        running_report(c->r);
+    }
+    notify(c);
+}
+
+void certificate_on_start(struct certificate *c)
+{
+    if (c && c->port)
+        await(c, PROOF_STARTING);
+}
+
+bool certificate_is_settled(const struct certificate *c, const char **problem)
+{
+    *problem = c && (c->proof == PROOF_AWAITED || c->proof == PROOF_OVERDUE) ? c->problem : NULL;
+    return !c || c->proof != PROOF_STARTING;
+}
+
+static void set_overdue(struct certificate *c, const char *problem)
+{
+    if (c->proof == PROOF_OVERDUE && strcmp(c->problem, problem) == 0)
+        return;
+    c->proof = PROOF_OVERDUE;
+    snprintf(c->problem, sizeof(c->problem), "%s", problem);
+    cli_error(EXIT_DONE, "run: %s", problem);
+    running_report(c->r);
+}
+
+static void write_sighting(struct certificate *c, const struct x509_facts *seen)
+{
+    struct jsonw w;
+    buf_reset(&c->sighting);
+    jsonw_open(&w, &c->sighting);
+    jsonw_object(&w);
+    jsonw_put_text(&w, "serial", seen->serial);
+    jsonw_put_text(&w, "issuer", seen->issuer);
+    jsonw_put_text(&w, "subject", seen->subject);
+    jsonw_put_number(&w, "not_before_s", seen->from_s);
+    jsonw_put_number(&w, "expires_s", seen->until_s);
+    jsonw_put_number(&w, "port", c->port);
+    jsonw_put_string_if_set(&w, "service", option_text(c->r->o, "service"));
+    jsonw_put_string_if_set(&w, "expected", c->proof == PROOF_OVERDUE ? c->serial : NULL);
+    jsonw_object_end(&w);
+    certificate_wake(c);
+}
+
+static void on_seen(struct certificate *c, const struct x509_facts *seen)
+{
+    char problem[PROBLEM_TEXT], date[32] = "";
+    bool is_new = !span_is(seen->serial, c->seen);
+    time_t until = (time_t)seen->until_s;
+    struct tm parts;
+    snprintf(c->seen, sizeof(c->seen), "%.*s", SPAN_ARG(seen->serial));
+    if (span_is(seen->serial, c->serial) && c->proof != PROOF_GIVEN) {
+        c->proof = PROOF_GIVEN;
+        c->remind_ms = 0;
+        cli_error(EXIT_DONE, "run: the program serves certificate %s", c->serial);
+        running_report(c->r);
+    } else if (span_is(seen->serial, c->serial)) {
+        is_new = true;
+    } else if (c->proof == PROOF_GIVEN) {
+        await(c, PROOF_AWAITED);
+        running_report(c->r);
+    } else if (now_ms() - c->awaited_ms >= grace_ms(c)) {
+        if (gmtime_r(&until, &parts))
+            strftime(date, sizeof(date), "%FT%TZ", &parts);
+        snprintf(problem, sizeof(problem),
+                 "the program still serves certificate %s, which expires %s, instead of %s; repair "
+                 "its reload, or restart it",
+                 c->seen, date, c->serial);
+        set_overdue(c, problem);
+        remind_later(c);
+    }
+    if (is_new || c->proof >= PROOF_OVERDUE)
+        write_sighting(c, seen);
+}
+
+/* ---- the handshake ---- */
+
+/* `why` is the reason if there was no handshake. That does not undo a proof: it is the health
+ * check's concern. */
+static void end_probe(struct certificate *c, const char *why)
+{
+    char problem[PROBLEM_TEXT];
+    struct arena arena;
+    struct buf chain;
+    struct x509_facts seen;
+    arena_open(&arena, &cli_heap);
+    buf_open(&chain, &cli_heap);
+    if (c->dial) {
+        dial_peer_certificate(c->dial, &chain);
+        dial_close(c->dial);
+        c->dial = NULL;
+    }
+    if (chain.len && x509_read_facts(buf_all(&chain), &arena, &seen)) {
+        on_seen(c, &seen);
+    } else if (c->proof < PROOF_OVERDUE && now_ms() - c->awaited_ms >= SILENCE_MS) {
+        snprintf(problem, sizeof(problem),
+                 "no TLS handshake on port %d shows certificate %s (%.150s); check "
+                 "--certificate-port, or restart the program",
+                 (int)c->port, c->serial, why ? why : "it has no certificate");
+        set_overdue(c, problem);
+    }
+    buf_close(&chain);
+    arena_close(&arena);
+    bool is_urgent = c->proof < PROOF_OVERDUE;
+    loop_timer_set(c->r->loop, &c->probe,
+                   now_ms() + (is_urgent                   ? PROBE_MS
+                               : c->proof == PROOF_OVERDUE ? grace_ms(c) / 2
+                                                           : certificate_check_gap_ms(c)));
+}
+
+static void on_dial(void *context, const struct dial_event *event)
+{
+    struct certificate *c = context;
+    c->is_ipv6 ^= event->state >= DIAL_REFUSED && !event->reached;
+    end_probe(c, event->why);
+}
+
+static void on_probe(void *context)
+{
+    struct certificate *c = context;
+    struct tcp_address address;
+    struct dial_options options = { .address = &address, .tls = c->tls, .name = c->server_name };
+    char why[TCP_WHY_MAX] = "it does not answer";
+    bool refused;
+    snprintf(address.host, sizeof(address.host), "%s", c->is_ipv6 ? "::1" : "127.0.0.1");
+    snprintf(address.port, sizeof(address.port), "%d", (int)c->port);
+    if (c->dial) {
+        end_probe(c, why);
+    } else if ((c->dial = dial_open(&cli_heap, c->r->loop, &options, on_dial, c, &refused, why))) {
+        loop_timer_set(c->r->loop, &c->probe, now_ms() + PROBE_TIMEOUT_MS);
+    } else {
+        c->is_ipv6 = !c->is_ipv6;
+        end_probe(c, why);
+    }
+}
+
+void certificate_proof_open(struct certificate *c)
+{
+    struct tls_options options = { .client = true, .skip_verify = true, .any_protocol = true };
+    char why[TLS_WHY_MAX];
+    c->probe = (struct loop_timer){ .callback = on_probe, .context = c };
+    c->proof = PROOF_GIVEN;
+    if (c->port)
+        CHECK(tls_context_open(&options, &c->tls, why) == ERR_OK);
+    else if (!option_given(c->r->o, "certificate-port"))
+        cli_error(EXIT_DONE, "run: without --certificate-port, nothing checks that the program "
+                             "loads a renewed certificate");
+}
+
+void certificate_proof_close(struct certificate *c)
+{
+    loop_timer_clear(c->r->loop, &c->probe);
+    if (c->dial)
+        dial_close(c->dial);
+    if (c->tls)
+        tls_context_close(c->tls);
+}
