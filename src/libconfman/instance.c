@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "libconfman/confman_int.h"
+#include "libconfman/service_list.h"
 #include "wire/protobuf/protobuf.h"
 
 enum {
@@ -25,7 +26,8 @@ struct confman_instance {
     int64_t ttl_ms;
     /* The following fields are protected by the client's lock. */
     bool closing, closed, registered;
-    struct confman_error error; /* result of the last request */
+    char shared_id[INSTANCE_ID_MAX + 1]; /* a copy of `id` */
+    struct confman_error error;          /* result of the last request */
     enum confman_health health;
     char output[INSTANCE_OUTPUT_MAX + 1];
     bool health_unsent; /* the health changed, and has not been sent yet */
@@ -139,6 +141,7 @@ static void on_response(struct confman *c, struct rpc *call)
     rpc_free(call);
     monitor_enter(c->monitor);
     i->registered = i->id[0] != 0;
+    memcpy(i->shared_id, i->id, sizeof(i->id));
     i->error = error;
     i->health_unsent = i->health_unsent || (ok && !was && i->health != CONFMAN_PASSING);
     monitor_wake(c->monitor);
@@ -355,4 +358,11 @@ enum confman_code confman_instance_health(struct confman_instance *i, enum confm
         loop_wake(c->loop);
     monitor_leave(c->monitor);
     return CONFMAN_OK;
+}
+
+void instance_append_id(struct confman_instance *i, struct buf *out)
+{
+    monitor_enter(i->client->monitor);
+    buf_text(out, i->shared_id);
+    monitor_leave(i->client->monitor);
 }

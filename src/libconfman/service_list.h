@@ -13,3 +13,6 @@ enum confman_code service_list_open(struct confman *c,
 /* Appends the available instances as a JSON array, in no particular order. Returns false if neither
  * a server nor the cache file has supplied them yet. */
 bool service_list_read(struct confman_service *s, struct buf *out);
+
+/* Appends the ID that the server gave an instance, or nothing while it is not registered. */
+void instance_append_id(struct confman_instance *i, struct buf *out);

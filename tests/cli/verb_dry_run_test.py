@@ -34,7 +34,8 @@ DESTROY = {"database rotate", "database delete", "database resume", "rotation co
            "member remove", "region remove", "region discard", "region discard-all", "seal init",
            "ca finish", "project delete", "project key rotate", "project key remove",
            "project notify remove", "cluster notify remove",
-           "project unshare", "environment remove", "issuer remove",
+           "project unshare", "environment remove", "issuer remove", "pki remove",
+           "certificate revoke",
            "seal migrate", "sink delete", "secret configure", "region share", "region rejoin",
            "region failover", "region recover", "project rollback",
            "secret import", "txn", "auth disable", "snapshot save", "ca export", "promote"}

@@ -64,6 +64,11 @@ CASES = {
     **{("issuer add", option): ("issuer add other other", "--%s password" % option)
        for option in ("audience", "ca-file", "keys-url", "keys-token-file", "keys-file")},
     **{(whose + " notify add", "kind"): (None, "--kind slack") for whose in ("project", "cluster")},
+    **{("pki " + verb, "kind"): (None, "--kind intermediate") for verb in ("create", "replace")},
+    **{("pki " + verb, "environment"): (f"pki {verb} spare --project team", None)
+       for verb in ("allow", "disallow")},
+    ("pki import", "key-file"): ("pki import fresh ca.pem", "--key-file ca.key"),
+    ("pki import", "replace"): ("pki import fresh ca.pem", None),
     ("project key set", "origin"): (None, "--origin https://c.example"),
     ("project key set", "no-origins"): ("project key set team web", None),
     **{("flag set", mark): ("flag set h --percentage 1", None) for mark in ("public", "no-public")},
@@ -89,7 +94,7 @@ ELSEWHERE = {"run", "agent", "watch", "lock", "elect", "lease keep-alive", "serv
              "init", "join", "reset-root", "member confirm-move", "sink verify", *NEED_A_DATABASE,
              "sync remove", "sync kubernetes", "sync consul",
              "snapshot status", "snapshot verify", "snapshot restore", "snapshot list",
-             "secret import",
+             "secret import", "certificate acme",
              *("import " + kind for kind in "etcd postgres redis consul apollo nacos".split())}
 # These matter only in a state that the fixture does not have.
 NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollout status", "wait"),
@@ -106,6 +111,8 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               *((verb, "add-to") for verb in ("config set", "config delete", "secret put")),
               ("seal unseal", "share-file"), ("seal unseal", "seal-key"), ("login", "device"),
               ("status", "all"),
+              # Each of its requests has another key.
+              *(("certificate issue", option) for option in ("environment", "dir", "ttl", "ca")),
               # These name the default.
               ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.

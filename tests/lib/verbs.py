@@ -424,7 +424,6 @@ below p/
 burst 7
 by ann
 change-log why
-ca internal
 client c
 commit 7
 common-name n

@@ -37,7 +37,8 @@ int64_t certificate_check_gap_ms(const struct certificate *c)
 /* ---- requests ---- */
 
 /* Returns the response, which is empty after an error. */
-static struct span ask(struct visit *v, const char *path, struct span body, struct confman_error *e)
+static struct span ask(struct visit *v, const char *method, const char *path, struct span body,
+                       struct confman_error *e)
 {
     const char *environment = option_text(v->c->r->o, "environment");
     struct confman_answer *answer;
@@ -45,9 +46,8 @@ static struct span ask(struct visit *v, const char *path, struct span body, stru
     buf_open(&b, &v->heap);
     buf_text(&b, path);
     path_query(&b, "environment", body.len ? environment : NULL);
-    e->code =
-        confman_request(v->c->r->client, body.len ? "POST" : "GET", arena_take_text(&v->arena, &b),
-                        (const char *)body.data, body.len, true, &answer, e);
+    e->code = confman_request(v->c->r->client, method, arena_take_text(&v->arena, &b),
+                              (const char *)body.data, body.len, true, &answer, e);
     struct span text = answer ? span_of(answer->body, answer->body_size) : SPAN_NONE;
     text = arena_copy(&v->arena, text);
     confman_answer_free(answer);
@@ -58,10 +58,12 @@ static bool is_outdated(struct visit *v)
 {
     const struct certificate *c = v->c;
     struct confman_error e = { .http = 0 };
-    struct span trust = ask(v, arena_format(&v->arena, "/v1/pki/%s/trust", c->ca), SPAN_NONE, &e);
+    struct span trust =
+        ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/trust", c->ca), SPAN_NONE, &e);
     if (!trust.len)
         return e.code == CONFMAN_NOT_FOUND;
-    struct span crls = ask(v, arena_format(&v->arena, "/v1/pki/%s/crl", c->ca), SPAN_NONE, &e);
+    struct span crls =
+        ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/crl", c->ca), SPAN_NONE, &e);
     v->is_revoked = x509_crls_list(crls, span_text(c->serial), &v->arena);
     return v->is_revoked || !span_equal(trust, buf_all(&c->trust));
 }
@@ -71,7 +73,7 @@ static void run_visit(struct job *job)
     struct visit *v = (struct visit *)job;
     struct span body;
     if (v->sighting.len)
-        ask(v, "/v1/certificates/seen", v->sighting, &v->report_error);
+        ask(v, "PUT", "/v1/certificates/served", v->sighting, &v->report_error);
     if (v->checks && is_outdated(v))
         v->renews = true;
     if (!v->renews)
@@ -80,7 +82,7 @@ static void run_visit(struct job *job)
     if (why)
         snprintf(v->error.text, sizeof(v->error.text), "%s", why);
     else
-        v->issued = ask(v, "/v1/certificates", body, &v->error);
+        v->issued = ask(v, "POST", "/v1/certificates", body, &v->error);
 }
 
 static void on_visit_done(struct job *job)
@@ -190,6 +192,18 @@ static int take_renewal(struct certificate *c)
     return status;
 }
 
+static void finish_visit(struct certificate *c)
+{
+    const struct confman_error *e = &c->visit->report_error;
+    if (e->code != CONFMAN_OK)
+        c->report_ms = 0;
+    if (e->code == CONFMAN_INVALID || e->code == CONFMAN_DENIED)
+        cli_error(EXIT_DONE, "run: the served certificate is not reported: %s", e->text);
+    if (c->visit->renews && take_renewal(c) == EXIT_DONE)
+        certificate_on_written(c);
+    close_visit(c);
+}
+
 static void on_tick(void *context)
 {
     struct certificate *c = context;
@@ -203,13 +217,8 @@ static void on_tick(void *context)
         running_defer_change(c->r);
     if (waits)
         return;
-    if (v && v->report_error.code == CONFMAN_INVALID)
-        cli_error(EXIT_DONE, "run: the served certificate is not reported: %s",
-                  v->report_error.text);
-    if (v && v->renews && take_renewal(c) == EXIT_DONE)
-        certificate_on_written(c);
     if (v)
-        close_visit(c);
+        finish_visit(c);
     certificate_remind_if_due(c);
     if (c->sighting.len || now_ms >= c->renew_ms || now_ms >= c->check_ms)
         thread_submit(c->worker, &open_visit(c)->job);
@@ -307,6 +316,11 @@ void certificate_stop(struct certificate *c)
     thread_close(c->worker);
     if (c->visit)
         close_visit(c);
+    if (c->is_reported && !c->r->served && confman_copy_state(c->r->copy) == CONFMAN_LIVE) {
+        struct visit *v = open_visit(c);
+        ask(v, "PUT", "/v1/certificates/served", SPAN("{\"certificate\":\"\"}"), &v->error);
+        close_visit(c);
+    }
     loop_timer_clear(c->r->loop, &c->tick);
     certificate_proof_close(c);
 }

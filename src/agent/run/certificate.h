@@ -35,6 +35,8 @@ struct certificate {
     int64_t remind_ms, remind_gap_ms; /* when the program is notified again; 0 for never */
     char seen[SERIAL_TEXT];
     char problem[PROBLEM_TEXT];
+    bool is_reported;
+    int64_t report_ms;   /* when the same sighting is reported again */
     struct buf sighting; /* the body of a report that has not been sent yet */
 };
 

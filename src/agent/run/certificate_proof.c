@@ -17,6 +17,7 @@ enum {
     GRACE_MS = 5000,    /* in which the old certificate may still be served */
     SILENCE_MS = 30000, /* in which there may be no handshake at all */
     REMIND_MAX_MS = 300000,
+    REPORT_CHECKS = 30, /* the lifetime of a report, in gaps between checks */
 };
 
 static int64_t now_ms(void)
@@ -105,8 +106,10 @@ void certificate_on_written(struct certificate *c)
 
 void certificate_on_start(struct certificate *c)
 {
-    if (c && c->port)
+    if (c && c->port) {
+        c->is_reported = false;
         await(c, PROOF_STARTING);
+    }
 }
 
 bool certificate_is_settled(const struct certificate *c, const char **problem)
@@ -125,20 +128,24 @@ static void set_overdue(struct certificate *c, const char *problem)
     running_report(c->r);
 }
 
-static void write_sighting(struct certificate *c, const struct x509_facts *seen)
+/* The report of a service's instance ends with it. Any other expires unless it is repeated. */
+static void report_sighting(struct certificate *c, struct span der, struct arena *arena)
 {
+    const char *id = service_registration_id(c->r->served, arena);
+    int64_t ttl_ms = REPORT_CHECKS * certificate_check_gap_ms(c);
     struct jsonw w;
+    if (now_ms() < c->report_ms || (c->r->served && !id))
+        return;
+    c->report_ms = now_ms() + (id ? 0 : ttl_ms / 3);
+    c->is_reported = true;
     buf_reset(&c->sighting);
     jsonw_open(&w, &c->sighting);
     jsonw_object(&w);
-    jsonw_put_text(&w, "serial", seen->serial);
-    jsonw_put_text(&w, "issuer", seen->issuer);
-    jsonw_put_text(&w, "subject", seen->subject);
-    jsonw_put_number(&w, "not_before_s", seen->from_s);
-    jsonw_put_number(&w, "expires_s", seen->until_s);
-    jsonw_put_number(&w, "port", c->port);
-    jsonw_put_string_if_set(&w, "service", option_text(c->r->o, "service"));
-    jsonw_put_string_if_set(&w, "expected", c->proof == PROOF_OVERDUE ? c->serial : NULL);
+    jsonw_put_text(&w, "certificate", x509_der_to_pem("CERTIFICATE", der, arena));
+    if (id)
+        jsonw_put_string(&w, "instance_id", id);
+    else
+        jsonw_put_number(&w, "ttl_s", ttl_ms / 1000);
     jsonw_object_end(&w);
     certificate_wake(c);
 }
@@ -146,9 +153,10 @@ static void write_sighting(struct certificate *c, const struct x509_facts *seen)
 static void on_seen(struct certificate *c, const struct x509_facts *seen)
 {
     char problem[PROBLEM_TEXT], date[32] = "";
-    bool is_new = !span_is(seen->serial, c->seen);
     time_t until = (time_t)seen->until_s;
     struct tm parts;
+    if (!span_is(seen->serial, c->seen))
+        c->report_ms = 0;
     snprintf(c->seen, sizeof(c->seen), "%.*s", SPAN_ARG(seen->serial));
     if (span_is(seen->serial, c->serial) && c->proof != PROOF_GIVEN) {
         c->proof = PROOF_GIVEN;
@@ -156,7 +164,7 @@ static void on_seen(struct certificate *c, const struct x509_facts *seen)
         cli_error(EXIT_DONE, "run: the program serves certificate %s", c->serial);
         running_report(c->r);
     } else if (span_is(seen->serial, c->serial)) {
-        is_new = true;
+        return;
     } else if (c->proof == PROOF_GIVEN) {
         await(c, PROOF_AWAITED);
         running_report(c->r);
@@ -170,8 +178,6 @@ static void on_seen(struct certificate *c, const struct x509_facts *seen)
         set_overdue(c, problem);
         remind_later(c);
     }
-    if (is_new || c->proof >= PROOF_OVERDUE)
-        write_sighting(c, seen);
 }
 
 /* ---- the handshake ---- */
@@ -193,6 +199,7 @@ static void end_probe(struct certificate *c, const char *why)
     }
     if (chain.len && x509_read_facts(buf_all(&chain), &arena, &seen)) {
         on_seen(c, &seen);
+        report_sighting(c, buf_all(&chain), &arena);
     } else if (c->proof < PROOF_OVERDUE && now_ms() - c->awaited_ms >= SILENCE_MS) {
         snprintf(problem, sizeof(problem),
                  "no TLS handshake on port %d shows certificate %s (%.150s); check "
@@ -202,11 +209,10 @@ static void end_probe(struct certificate *c, const char *why)
     }
     buf_close(&chain);
     arena_close(&arena);
-    bool is_urgent = c->proof < PROOF_OVERDUE;
+    bool is_watched = c->proof == PROOF_OVERDUE || !c->is_reported;
+    int64_t gap_ms = is_watched ? grace_ms(c) / 2 : certificate_check_gap_ms(c);
     loop_timer_set(c->r->loop, &c->probe,
-                   now_ms() + (is_urgent                   ? PROBE_MS
-                               : c->proof == PROOF_OVERDUE ? grace_ms(c) / 2
-                                                           : certificate_check_gap_ms(c)));
+                   now_ms() + (c->proof < PROOF_OVERDUE ? PROBE_MS : gap_ms));
 }
 
 static void on_dial(void *context, const struct dial_event *event)

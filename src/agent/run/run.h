@@ -160,6 +160,8 @@ void service_registration_set_ready_callback(struct service_registration *s, ser
 /* True if the health check has passed before and fails now. Failures within the program's normal
  * startup time do not count. */
 bool service_registration_is_check_failing(const struct service_registration *s);
+/* Returns the ID of the registered instance, or NULL. `s` may be NULL. */
+const char *service_registration_id(const struct service_registration *s, struct arena *arena);
 /* Call when a child process other than the program exits. That child may have been a health
  * check. */
 void service_registration_on_child_exit(struct service_registration *s, int pid, int status);

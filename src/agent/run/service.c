@@ -10,6 +10,7 @@
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
+#include "libconfman/service_list.h"
 
 enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
@@ -194,6 +195,16 @@ bool service_registration_is_check_failing(const struct service_registration *s)
         return false;
     return !s->begun_ms ||
            loop_clock_us() / 1000 - s->begun_ms > START_MARGIN_MS + 2 * s->slowest_ms;
+}
+
+const char *service_registration_id(const struct service_registration *s, struct arena *arena)
+{
+    struct buf id;
+    buf_open(&id, arena->alloc);
+    if (s && s->instance)
+        instance_append_id(s->instance, &id);
+    const char *text = arena_take_text(arena, &id);
+    return text[0] ? text : NULL;
 }
 
 void service_registration_on_child_exit(struct service_registration *s, int pid, int status)

@@ -6,29 +6,45 @@
 #include "cli/request.h"
 #include "cli/table.h"
 
+enum { SERVERS_SHOWN = 5 };
+
 static void certificate_cells(struct table *t, const json_t *certificate)
 {
     const char *client = jsonr_get_string(certificate, "client");
-    table_add_cell(t, "%s", json_object_get(certificate, "revoked_at") ? "revoked" : "valid");
+    const json_t *servers = json_object_get(certificate, "served_by");
+    long long more = jsonr_get_integer(certificate, "served_count");
+    table_add_cell(
+        t, "%s",
+        jsonr_get_string(certificate, json_object_get(certificate, "ca") ? "ca" : "issuer"));
     table_add_cell(t, "%s%s%s", client[0] ? client : jsonr_get_string(certificate, "user"),
                    client[0] ? " " : "", jsonr_get_string(certificate, "instance"));
     table_add_list_cell(t, json_object_get(certificate, "names"));
+    struct buf *b = table_add_cell_buffer(t);
+    buf_text(b, jsonr_get_bool(certificate, "outdated") ? "still " : "");
+    for (size_t i = 0; i < json_array_size(servers) && i < SERVERS_SHOWN; i++, more--)
+        buf_format(b, "%s%s", i ? ", " : "", jsonr_get_string(json_array_get(servers, i), "name"));
+    if (more > 0)
+        buf_format(b, " and %lld more", more);
 }
 
 static void print_certificates(const json_t *answer)
 {
     static const struct column columns[] = {
         { "SERIAL", "%s", .field = "serial" },
-        { "CA", "\t%s", .field = "ca" },
+        { "CA", .pipe = "\t%s" },
         { "PROJECT", "\t%s", .field = "project", .otherwise = "-" },
         { "ENVIRONMENT", "\t%s", .field = "environment", .otherwise = "-" },
         { "EXPIRES", "\t%s", .field = "expires", .kind = COLUMN_TIME },
-        { "STATE", .pipe = "\t%s" },
+        { "STATE", "\t%s", .field = "state" },
         { "HOLDER", .pipe = "\t%s" },
         { "NAMES", .pipe = "\t%s" },
+        { "SERVED BY", .pipe = "\t%s", .optional = true },
         { 0 },
     };
     table_print(columns, NULL, json_object_get(answer, "certificates"), certificate_cells);
+    if (json_object_get(answer, "served_in"))
+        cli_error(EXIT_DONE, "only those who serve a certificate in region %s are shown",
+                  jsonr_get_string(answer, "served_in"));
 }
 
 static int add_project(const struct options *o, struct cli_request *r)
@@ -110,7 +126,8 @@ static const struct cli_verb certificate_verbs[] = {
       .would = "issue a certificate for $1" },
     { "list", VERB_READS, .method = "GET", .path = "/v1/certificates?environment",
       .prepare = add_project, .print = print_certificates, .names = { NAMES_FULL },
-      .text = "list the certificates that have not expired", .options = { &opt_its_environment } },
+      .text = "list the certificates, who has them, and who serves them",
+      .options = { &opt_its_environment } },
     { "revoke SERIAL", VERB_DESTROYS, .method = "POST", .path = "/v1/certificates/$1/revoke",
       .says = "revoked certificate {serial}",
       .text = "revoke a certificate; confman run replaces it, and its key",
