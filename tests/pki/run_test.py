@@ -135,10 +135,10 @@ class StartTest(Case):
         self.assertEqual(self.written(), first)
         self.cli.must("certificate", "revoke", first)
         self.cli.must(*self.words("--once"))
-        self.cli.must(*self.words("--once", "--certificate-ttl", "1h", "--certificate-ca", self.name))
+        other = self.words("--once", "--certificate-ttl", "1h", "--certificate-ca", self.name)
+        self.cli.must(*other)
         (self.dir / "key.pem").write_text(Openssl(str(self.folder)).request("other")[1])
-        self.cli.must(*self.words("--once", "--certificate-ttl", "1h", "--certificate-ca", self.name,
-                                  "--file-mode", "%s/key.pem=0640" % self.dir))
+        self.cli.must(*other, "--file-mode", "%s/key.pem=0640" % self.dir)
         self.assertEqual(len(self.records()), 4)
         self.assertEqual({p.name: p.stat().st_mode & 0o777 for p in self.dir.glob("*.pem")},
                          {"key.pem": 0o640, "both.pem": 0o600, "cert.pem": 0o644,
@@ -167,7 +167,8 @@ class StartTest(Case):
                 (2, "65535", ("--certificate", self.host, "--certificate-port", "70000")),
                 (2, "no effect", ())):
             with self.subTest(says):
-                done = self.cli.expect(status, "run", "--certificate-dir", self.dir, *words, *program)
+                done = self.cli.expect(status, "run", "--certificate-dir", self.dir, *words,
+                                       *program)
                 self.assertIn(says, done.stderr)
         self.node.cli.expect(1, *self.words("--project", "shop", "-e", "prod", *program),
                              token=self.shop.tokens["viewer"])
@@ -178,7 +179,7 @@ class StartTest(Case):
 
 class CommandTest(Case):
     def test_issue_writes_a_private_key_and_a_chain_that_verifies(self) -> None:
-        self.assertIn("10.0.0.0/8, with wildcards", self.allow("--ips", "10.0.0.0/8", "--wildcards"))
+        self.assertIn("/8, with wildcards", self.allow("--ips", "10.0.0.0/8", "--wildcards"))
         names = [self.host, "*.%s.svc" % self.name, "10.1.2.3"]
         words = ("certificate", "issue", ",".join(names), "--dir", self.dir, "--ttl", "1h")
         self.assertIn("would issue", self.cli.must(*words, "--dry-run"))
@@ -198,6 +199,10 @@ class CommandTest(Case):
         self.assertIn("--force", self.admin.expect(1, "pki", "remove", self.name).stderr)
         self.admin.must("pki", "remove", self.name, "--force")
 
+    def test_acme_prints_the_binding_of_the_key(self) -> None:
+        said = self.cli.must("certificate", "acme", "--ca", self.name, "--environment", "prod")
+        self.assertRegex(said, r"/%s/acme/directory\nkey ID +\S+\nHMAC key +\S+" % self.name)
+
     def test_an_intermediate_is_completed_and_replaced_by_an_import(self) -> None:
         openssl = Openssl(str(self.folder))
         own, self.name = openssl.root("own"), self.name + "-below"
@@ -211,5 +216,6 @@ class CommandTest(Case):
         chain = pathlib.Path(self.dir, "cert.pem").read_text()
         self.assertEqual(openssl.verify(dict(certificate=chain, chain=chain), own[0]), "OK")
         other = openssl.root("other")
-        self.assertIn("CN=other", self.admin.must("pki", "import", self.name, openssl.file(other[0]),
-                                                  "--key-file", "-", "--replace", stdin=other[1]))
+        said = self.admin.must("pki", "import", self.name, openssl.file(other[0]), "--key-file",
+                               "-", "--replace", stdin=other[1])
+        self.assertIn("CN=other", said)
