@@ -115,7 +115,8 @@ void certificate_on_start(struct certificate *c)
 bool certificate_is_settled(const struct certificate *c, const char **problem)
 {
     *problem = c && (c->proof == PROOF_AWAITED || c->proof == PROOF_OVERDUE) ? c->problem : NULL;
-    return !c || c->proof != PROOF_STARTING;
+    /* A renewal that is on time must not put a rollout on hold, so it reports nothing meanwhile. */
+    return !c || (c->proof != PROOF_STARTING && !(c->proof == PROOF_AWAITED && c->r->now.staged));
 }
 
 static void set_overdue(struct certificate *c, const char *problem)

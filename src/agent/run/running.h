@@ -85,8 +85,8 @@ void certificate_stop(struct certificate *c);
 void certificate_close(struct certificate *c);
 void certificate_on_start(struct certificate *c); /* of the program */
 void certificate_on_reload_ended(struct certificate *c, int status);
-/* False while a started program has not shown a certificate yet. *problem is a sentence if it does
- * not serve the current one, or NULL. */
+/* False while nothing is to be reported, as before the first handshake. *problem is a sentence if
+ * the program does not serve the current certificate, or NULL. */
 bool certificate_is_settled(const struct certificate *c, const char **problem);
 
 /* ---- refresh.c ---- */
