@@ -61,10 +61,10 @@ class AcmeClient:
 
     def sign(self, to: str, payload: Any = b"", **changes: Any) -> dict[str, Any]:
         """A header field that is changed to None is left out."""
-        header = {"alg": self.algorithm, "url": to, "nonce": self.nonce(),
-                  **(dict(kid=self.kid) if self.kid else dict(jwk=self.jwk)), **changes}
-        jws = dict(protected=encode({k: v for k, v in header.items() if v is not None}),
-                   payload=encode(payload))
+        signer: dict[str, Any] = dict(kid=self.kid) if self.kid else dict(jwk=self.jwk)
+        header = {"alg": self.algorithm, "url": to, "nonce": self.nonce(), **signer, **changes}
+        kept = {name: value for name, value in header.items() if value is not None}
+        jws: dict[str, Any] = dict(protected=encode(kept), payload=encode(payload))
         content = "{protected}.{payload}".format(**jws).encode()
         return dict(jws, signature=encode(self.method.sign(content, self.key)))
 
@@ -79,7 +79,7 @@ class AcmeClient:
     def bind(self, binding: dict[str, str], jwk: Any = None, **changes: Any) -> dict[str, Any]:
         header = {"alg": "HS256", "kid": binding["key_id"], "url": self.urls["newAccount"],
                   **changes}
-        jws = dict(protected=encode(header), payload=encode(jwk or self.jwk))
+        jws: dict[str, Any] = dict(protected=encode(header), payload=encode(jwk or self.jwk))
         mac = hmac.digest(base64.urlsafe_b64decode(binding["hmac_key"] + "="),
                           "{protected}.{payload}".format(**jws).encode(), hashlib.sha256)
         return dict(externalAccountBinding=dict(jws, signature=encode(mac)))

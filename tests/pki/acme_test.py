@@ -250,8 +250,7 @@ class AcmeTest(ProjectTest):
 
     def test_orders_are_limited(self) -> None:
         most = int(table("src/node/acme/acme.h", r"ACME_ORDERS_MAX = (\d+)")[0])
-        c, nonce = self.client, self.client.nonce()
-        c.nonce = lambda: nonce  # type: ignore[method-assign]
+        c = self.client
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             made = set(pool.map(lambda i: c.order("h%d.shop.svc" % i).status, range(most)))
         self.assertEqual(made, {201})
