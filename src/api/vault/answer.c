@@ -62,6 +62,11 @@ void vault_answer_write(const struct vault_answer *a, struct arena *arena, struc
         *out = (struct http_answer){ .status = a->status ? a->status : 204 };
         return;
     }
+    if (a->media_type) {
+        *out = (struct http_answer){ .status = 200, .body = arena_copy(arena, a->data_text) };
+        http_answer_add_header(out, "content-type", span_text(a->media_type));
+        return;
+    }
     buf_open(&b, arena->alloc);
     buf_grow(&b, a->data_text.len + 700);
     if (a->bare)

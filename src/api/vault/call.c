@@ -20,6 +20,18 @@
 #define VAULT_SIGN_FIELDS                                                                          \
     "input:s context:s reference:s batch_input:a hash_algorithm:s algorithm>hash_algorithm "       \
     "prehashed:b signature_algorithm:s=pss|pkcs1v15 marshaling_algorithm:s=asn1|jws salt_length:s"
+#define VAULT_CERT_FIELDS                                                                          \
+    "common_name:s alt_names:l ip_sans:l uri_sans:l exclude_cn_from_sans:b "                       \
+    "format:s=pem|der|pem_bundle"
+#define VAULT_NEW_KEY_FIELDS                                                                       \
+    " key_type:s=rsa|ec|ed25519 key_bits:i private_key_format:s=der|pem|pkcs8"
+#define VAULT_SIGNER_FIELDS " ttl:d not_after:s issuer_ref:s=default"
+#define VAULT_CA_FIELDS                                                                            \
+    VAULT_CERT_FIELDS " country:l province:l locality:l street_address:l postal_code:l "           \
+                      "organization:l ou:l signature_bits:s=0|256"
+#define VAULT_CA_LIMIT_FIELDS " not_before_duration:d max_path_length:w permitted_dns_domains:l"
+#define VAULT_ROOT_FIELDS                                                                          \
+    VAULT_CA_FIELDS VAULT_NEW_KEY_FIELDS VAULT_CA_LIMIT_FIELDS " ttl:d not_after:s issuer_name:s"
 
 const struct vault_route vault_routes[VAULT_OPS] = {
 #define VAULT(NAME, methods, engine, path, access, handler, fields)                                \

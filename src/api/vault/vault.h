@@ -37,7 +37,7 @@ enum vault_access {
     VAULT_NAMESPACE = 1 << 4,
     VAULT_SEAL_KEY = 1 << 5,
     VAULT_KEY = 1 << 6,     /* a transit key */
-    VAULT_KEY_USE = 1 << 7, /* the same; the right to read it is enough */
+    VAULT_KEY_USE = 1 << 7, /* the same, or a CA's grant; the right to read is enough */
     VAULT_ROLE = 1 << 8,    /* a role or user of an auth method; for reading only */
     /* and besides: */
     VAULT_SUDO = 1 << 9,     /* a policy has to grant "sudo" too */
@@ -193,8 +193,9 @@ void vault_kv_encode_data(const struct secret_answer *a, struct arena *arena, st
 struct vault_answer {
     int status; /* 0: 200, or 204 when there is nothing to tell */
     json_t *data, *wrap_info, *warnings;
-    struct span data_text; /* instead of data */
-    struct span auth;      /* JSON text, or empty */
+    struct span data_text;  /* instead of data */
+    const char *media_type; /* if set, data_text is the whole body, and is not JSON */
+    struct span auth;       /* JSON text, or empty */
     const char *request_id, *mount_type;
     const char *lease_id; /* of a renewable lease, or NULL */
     int64_t lease_s;

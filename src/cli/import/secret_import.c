@@ -279,7 +279,7 @@ bool import_sync(struct import *im, const char *kind, const char *path, json_t *
 
 /* Copies the settings in `there` to confman, and releases that object. A mount's settings exist as
  * soon as the mount does, so they are never new, although a dry run has not created the mount. */
-static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
+void import_sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
     json_t *here;
     if (import_read_target(im, path, &here)) {
@@ -336,8 +336,8 @@ static void copy_password_policy(struct import *im, const char *path)
     json_t *there = import_read_or_skip(im, path);
     json_t *rules = policy_parse_password_policy(jsonr_get_text(there, "policy"), why);
     if (there && rules)
-        sync_settings(im, "policies", path,
-                      json_pack("{sO}", "policy", json_object_get(there, "policy")));
+        import_sync_settings(im, "policies", path,
+                             json_pack("{sO}", "policy", json_object_get(there, "policy")));
     else if (there)
         import_skip(im, path, why);
     json_decref(rules);
@@ -597,7 +597,7 @@ static void sync_tuning(struct import *im, const char *mount, const json_t *ther
     json_decref(all);
 }
 
-/* An auth method without TTLs of its own has those of Vault's server. Puts them into the method's
+/* An auth method or CA without TTLs of its own has those of Vault's server. Puts them into its
  * config wherever confman would otherwise allow more. */
 static void inherit_server_ttls(struct import *im, json_t *there, const json_t *here)
 {
@@ -682,7 +682,7 @@ static void copy_config(struct import *im, bool is_auth)
         compare_issuers(im, path, there);
         json_decref(there);
     } else if (there) {
-        sync_settings(im, "settings", path, there);
+        import_sync_settings(im, "settings", path, there);
     }
 }
 
@@ -696,6 +696,7 @@ static const struct engine {
     { "kv-v2", "metadata/", copy_versioned, false, true },
     { "kv-v1", "", copy_unversioned, false, false },
     { "transit", "keys/", copy_key, false, false },
+    { "pki", "roles/", import_pki_role, false, false },
     { "token", "roles/", import_role, true, false },
     { "approle", "role/", import_approle, true, false },
     { "userpass", "users/", skip_user, true, false },
@@ -722,15 +723,19 @@ static void copy_engine(struct import *im, bool auth, const char *name, json_t *
                          auth ? "auth method" : "secrets engine", import_kind_of_mount(there)));
     if (!e->kind || !strcmp(e->kind, "agent_registry"))
         json_object_set_new_nocheck(im->unserved, im->mount, json_true());
-    if (e->folder && auth)
+    bool is_pki = e->each == import_pki_role;
+    if (e->folder && (auth || is_pki))
         inherit_server_ttls(im, there, here);
     const char *path =
         TEXT(im, "sys/%s/%.*s", auth ? "auth" : "mounts", (int)strlen(name) - 1, name);
-    if (!e->folder || !copy_mount(im, path, there, here))
+    if (!e->folder || (is_pki && import_is_foreign_ca(im, path)) ||
+        !copy_mount(im, path, there, here))
         return;
     mark_copied(im, im->mount);
     if (e->config)
         copy_config(im, auth);
+    if (is_pki)
+        import_pki_config(im);
     import_each_in(im, TEXT(im, "%s%s", im->mount, e->folder), e->each);
     send_batch(im);
 }

@@ -70,7 +70,17 @@ bool import_settings_differ(json_t *here, json_t *there);
  * Vault's settings. */
 bool import_sync(struct import *im, const char *kind, const char *path, json_t *here,
                  json_t *there);
+/* The same for settings that exist with their mount. It releases `there`. */
+void import_sync_settings(struct import *im, const char *kind, const char *path, json_t *there);
 const char *import_kind_of_mount(const json_t *mount);
+
+/* ---- vault_pki.c ---- */
+
+/* Reports a CA at im->mount in confman that is not Vault's. `mount_path` is "sys/mounts/NAME". */
+bool import_is_foreign_ca(struct import *im, const char *mount_path);
+/* Copies the URLs, and says how to move the CA unless confman has an issuer. */
+void import_pki_config(struct import *im);
+void import_pki_role(struct import *im, const char *path);
 
 /* ---- vault_records.c: `here` is confman's copy of the item at `path`, or NULL ---- */
 

@@ -258,6 +258,7 @@ static const struct store {
     { "transit", "keys/",
       "keys/ encrypt/ decrypt/ rewrap/ sign/ verify/ hmac/ backup/ restore/ datakey/plaintext/ "
       "datakey/wrapped/ export/encryption-key/ export/signing-key/ export/hmac-key/" },
+    { "pki", "roles/", "roles/ issue/ sign/" },
     { "token", "roles/", "roles/ create/" },
     { "approle", "role/", "role/" },
     { "userpass", "users/", "users/" },

@@ -74,7 +74,8 @@ void import_report_deleted_in_vault(struct import *im)
     im->mount = "sys/";
     json_object_foreach(im->records, path, recorded)
     {
-        if (strncmp(path, "auth/", 5) != 0 && strncmp(path, "sys/policies/acl/", 17) != 0)
+        if (strncmp(path, "auth/", 5) != 0 && strncmp(path, "sys/policies/acl/", 17) != 0 &&
+            !strstr(path, "/roles/"))
             continue;
         json_t *there = import_ask_vault(im, path, "");
         json_t *here = there || im->source.status != 404 ? NULL : import_read_copy(im, path);

@@ -45,7 +45,8 @@ struct cert_list pki_decode_list(struct decoder *d)
 }
 
 #define ISSUER_TEXTS(X)                                                                            \
-    X(id) X(certificate) X(subject) X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key)
+    X(id)                                                                                          \
+    X(certificate) X(subject) X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key) X(name)
 #define ISSUER_TIMES(X) X(from_s) X(until_s) X(cross_until_s)
 
 void pki_put_ca(struct node *n, const struct pki_ca *ca, struct txn *t)
@@ -355,7 +356,9 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
     struct arena *arena = &w->job->arena;
     const struct pki_issuer *old = w->ca->issuers;
     struct setup_task *t = w->job->task = ARENA_NEW(arena, struct setup_task);
-    *t = (struct setup_task){ .setup = { s->source, s->key, pki_copy_profile(&s->profile, arena),
+    *t = (struct setup_task){ .setup = { .source = s->source,
+                                         s->key,
+                                         pki_copy_profile(&s->profile, arena),
                                          arena_copy(arena, s->certificates),
                                          arena_copy(arena, s->private_key) },
                               .now_s = pki_now_s(n),
@@ -422,6 +425,9 @@ enum err pki_set_up(struct pki_work *w, const struct pki_setup *setup, struct pk
     out->pending_csr = t->csr;
     out->pending_key = t->csr.len ? sealed : SPAN_NONE;
     t->made.sealed_key = sealed;
+    t->made.name = setup->name;
+    if (setup->exported && setup->source <= PKI_NEW_CSR)
+        *setup->exported = t->setup.private_key;
     if (!t->csr.len && (e = add_issuer(w, &t->made, out)) != ERR_OK)
         return e;
     if (t->warning)

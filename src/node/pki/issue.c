@@ -240,7 +240,8 @@ static enum err issue(struct pki_work *w, const struct pki_order *o, const struc
                                             .until_s = t->profile.until_s,
                                             .issued_s = pki_now_s(n) },
                                 .der = t->issued.der,
-                                .private_key = t->pair.private_key };
+                                .private_key = t->pair.private_key,
+                                .key = t->key };
     n->metrics.pki_signed += !w->request->conflicts && !w->request->call->waiter.dry_run;
     return pki_put_certificate(w, &out->record);
 }

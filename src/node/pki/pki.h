@@ -32,7 +32,8 @@ void pki_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts);
 /* ---- reading; it needs no request, and works while sealed ---- */
 
 struct pki_issuer {
-    struct span id; /* 32 hexadecimal digits, derived from the public key */
+    struct span id;   /* 32 hexadecimal digits, derived from the public key */
+    struct span name; /* Vault's issuer_name; may be empty */
     struct span certificate, subject;
     struct span chain;         /* the certificate and its issuers, as far as they are known */
     struct span intermediates; /* the same without a root */
@@ -127,6 +128,7 @@ enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const st
 struct pki_issued {
     struct pki_certificate record;
     struct span der, private_key;
+    struct cert_key key; /* of private_key */
 };
 enum err pki_issue(struct pki_work *w, const struct pki_order *order,
                    struct pki_issued *out) MUST_CHECK;
@@ -146,6 +148,8 @@ struct pki_setup {
     struct cert_key key;                   /* for PKI_NEW_ROOT and PKI_NEW_CSR */
     struct cert_profile profile;           /* likewise */
     struct span certificates, private_key; /* for the others; they may be the same bundle */
+    struct span name;                      /* of the new issuer */
+    struct span *exported;                 /* if set, it gets the key that is made, in PKCS #8 */
 };
 /* Gives w->ca a new issuer, or a pending key, and saves it as *out. An issuer that it has becomes a
  * former one, and cross-signs the new one. If it cannot, w->detail has a warning. */

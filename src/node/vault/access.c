@@ -466,6 +466,8 @@ const char *vault_store_key_for_acl_check(struct vault_work *w, const struct vau
 {
     if (r->engine == VAULT_ENGINE_DATABASE && r->access & VAULT_ROLE)
         return vault_database_record_key(w, m, r->op, name);
+    if (r->engine == VAULT_ENGINE_PKI && r->access & VAULT_KEY_USE)
+        return vault_pki_key_for_acl_check(w, m, r->op, name);
     if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
         return VAULT_TEXT(w, "%s%s", vault_mount_store_key_prefix(w, m), name);
     if (r->access & VAULT_NAMESPACE)

@@ -2,6 +2,7 @@
  * conflict. vault_int.h describes these repeated runs ("passes"). */
 #include "node/vault/vault_int.h"
 #include "base/redact.h"
+#include "node/pki/pki.h"
 
 static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
 #define VAULT(NAME, methods, engine, path, access, handler, fields)                                \
@@ -179,7 +180,8 @@ static bool changes_home_data(const struct vault_work *w)
 /* The audit log names the key, or else the path. An unknown path might contain a token. */
 static struct span audited_key(const struct vault_work *w)
 {
-    return span_text(w->key ? w->key : w->route ? w->request.path : "");
+    bool has_key = w->key && w->mount.engine != VAULT_ENGINE_PKI;
+    return span_text(has_key ? w->key : w->route ? w->request.path : "");
 }
 
 static void on_caught_up(struct call *call)
@@ -227,6 +229,7 @@ static bool respond_without_handler(struct vault_work *w)
 static bool handles_secrets(const struct vault_route *r)
 {
     return r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE) || r->op == VAULT_CUBBYHOLE ||
+           (r->op >= VAULT_PKI_IMPORT && r->op <= VAULT_PKI_SIGN_CA) ||
            r->engine == VAULT_ENGINE_DATABASE || (r->op >= VAULT_WRAP && r->op <= VAULT_IMPORT);
 }
 
@@ -255,6 +258,8 @@ static void parse_fields(struct vault_work *w)
     if (w->given)
         w->in = vault_autorelease(
             w, vault_validate_and_convert_param_types(w->route->fields, w->given, w->arena, why));
+    if (w->route->op == VAULT_PKI_REVOKE) /* Only its body says whose certificate it is about. */
+        w->key = vault_store_key_for_acl_check(w, &w->mount, w->route, w->names.name);
 }
 
 /* Routes, authenticates and authorizes the request, and then sets w->action or fails. This is the
@@ -556,11 +561,19 @@ static void run(struct call_request *request)
     finish_pass(w);
 }
 
+static void gone(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    abandon_pass(request);
+    if (w->pki)
+        pki_work_close(w->pki);
+}
+
 static const struct call_ops vault_ops = { .describe = describe,
                                            .run = run,
                                            .committed = committed,
                                            .refused = refused,
-                                           .gone = abandon_pass };
+                                           .gone = gone };
 
 /* ---- calls ---- */
 

@@ -128,8 +128,9 @@ struct vault_work {
     /* Set while node/secrets executes the request; `secret` is that module's state. */
     const struct secrets_responder *delegated;
     struct secret_work *secret;
-    bool applied;   /* the write of the current pass was applied */
-    bool caught_up; /* this region has caught up with the home region during the request */
+    struct pki_work *pki; /* NULL unless the route is a PKI mount's */
+    bool applied;         /* the write of the current pass was applied */
+    bool caught_up;       /* this region has caught up with the home region during the request */
     /* Points to a flag to set when the pending write is applied. NULL if that write is the final
      * one. */
     bool *stepped;
@@ -444,6 +445,13 @@ void vault_leases_tick(struct node *n);
 bool vault_leases_step(struct node *n);
 void vault_leases_changed(struct node *n, struct span key);
 void vault_leases_measure(struct node *n, struct gauges *g);
+
+/* ---- pki/ ---- */
+
+/* Returns the prefix that a caller must be able to read to use the grant `name`, or to revoke the
+ * certificate in w->in. Returns NULL if only a policy can allow the request. */
+const char *vault_pki_key_for_acl_check(struct vault_work *w, const struct vault_mount *m,
+                                        enum vault_op op, const char *name);
 
 /* ---- other files ---- */
 
