@@ -354,6 +354,7 @@ ifndef AGAINST
 	@tests/py tests/perf/turns.py
 	@tests/py tests/perf/xds.py
 	@tests/py tests/perf/vault.py
+	@tests/py tests/perf/certificates.py
 	@tests/py tests/perf/region_speed.py
 	@tests/py tests/perf/counters.py
 	@tests/py tests/perf/shards.py

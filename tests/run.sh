@@ -213,7 +213,7 @@ stage_conformance() {
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         access/kubernetes_tokens notify/judged_messages sim/outcome/gbstats_differ \
         cluster/release_differ vault/import_differential secrets/database_history \
-        pki/roles_differential pki/acme_clients \
+        pki/roles_differential pki/acme_clients pki/vault_pki_clients \
         secrets/database_mariadb \
         secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do
         step "${suite#*/}" $serial "tests/$suite.py"

@@ -97,6 +97,14 @@ if [ ! -x "$to/bin/viper" ] || [ -n "$(find tests/consul/viper -newer "$to/bin/v
         echo "clients: no viper"
     fi
 fi
+if [ ! -x "$to/bin/cert-manager" ] ||
+    [ -n "$(find tests/vault/cert_manager -newer "$to/bin/cert-manager")" ]; then
+    echo "clients: building a program that uses cert-manager's Vault client"
+    if ! command -v go >/dev/null ||
+        ! go build -C tests/vault/cert_manager -o "$to/bin/cert-manager" . >"$to/log" 2>&1; then
+        echo "clients: no cert-manager"
+    fi
+fi
 if [ ! -d "$to/python/py_eureka_client" ]; then
     echo "clients: installing py-eureka-client"
     if ! command -v pip >/dev/null ||

@@ -50,7 +50,7 @@ def create_users(client):
                         for name, role in accounts.items()})
 
 
-MOUNTS = ("mounts/kv", "mounts/database", "auth/jwt", "auth/kubernetes")
+MOUNTS = ("mounts/kv", "mounts/database", "mounts/pki", "auth/jwt", "auth/kubernetes")
 
 
 def create_resources(client, mounts=MOUNTS):

@@ -529,6 +529,32 @@ DB_CREDS GET database/creds/r
 DB_STATIC_ROLE GET,POST,DELETE,LIST database/static-roles/s
 DB_STATIC_CREDS GET database/static-creds/s
 DB_ROTATE_ROLE POST database/rotate-role/s
+PKI_ISSUE POST pki/issue/r
+PKI_SIGN POST pki/sign/r
+PKI_REVOKE POST pki/revoke
+PKI_ROLE GET,POST,PATCH,DELETE pki/roles/r
+PKI_ROLE LIST pki/roles
+PKI_CERTS LIST pki/certs
+PKI_REVOKED LIST pki/certs/revoked
+PKI_CERT GET pki/cert/01 any
+PKI_RAW_CERT GET pki/cert/01/raw any
+PKI_CRL_ROTATE GET pki/crl/rotate
+PKI_CA GET pki/ca/pem any
+PKI_CRL_CONFIG GET,POST pki/config/crl
+PKI_TIDY POST pki/tidy
+PKI_URLS GET,POST pki/config/urls
+PKI_IMPORT POST pki/config/ca
+PKI_SET_SIGNED POST pki/intermediate/set-signed
+PKI_ROOT POST pki/root/generate/internal
+PKI_ISSUER_ROOT POST pki/issuers/generate/root/internal
+PKI_CSR POST pki/intermediate/generate/internal
+PKI_ISSUER_CSR POST pki/issuers/generate/intermediate/internal
+PKI_SIGN_CA POST pki/root/sign-intermediate
+PKI_DELETE_ROOT DELETE pki/root
+PKI_ISSUERS LIST pki/issuers any
+PKI_ISSUER GET,POST,DELETE pki/issuer/default
+PKI_ISSUER_CERT GET pki/issuer/default/pem any
+PKI_ISSUER_CRL GET pki/issuer/default/crl any
 """
 
 
@@ -831,7 +857,7 @@ READS_BY_POST = Selection(
     etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
          "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
     vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "
-          "TRANSIT_(DECRYPT|HMAC|SIGN|VERIFY)",
+          "TRANSIT_(DECRYPT|HMAC|SIGN|VERIFY) PKI_(TIDY|CRL_CONFIG)",
     consul="SESSION_RENEW", flagd=".*", xds=".*", health=".*", grpc=".*/(Get|List|Watch)",
     mcp="(?!propose_change|publish_draft).*")
 WRITES_BY_GET = Selection(consul=".*_DEREGISTER CHECK_(PASS|WARN|FAIL)", vault="OIDC_CALLBACK")
@@ -878,7 +904,7 @@ NO_PREFIX = Selection(
     vault="(INIT|HA|REMOUNT)_STATUS UI_MOUNTS? REPLICATION AUDIT REKEY PLUGINS .*RANDOM .*HASH "
           "AUTHS? .*_TUNE .*POLIC(Y|IES) PASSWORD CAPABILITIES.* .*LOOKUP TOKEN_SELF ACCESSORS "
           "CUBBYHOLE (JWT|KUBERNETES)_CONFIG TRANSIT_CACHE LEASES DB_.*CREDS IMPORT_RECORDS "
-          "LEASE_ACCOUNTS")
+          "LEASE_ACCOUNTS PKI_.*")
 
 # These are counted only if they change the status of a check.
 HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")

@@ -6,8 +6,10 @@ import subprocess
 import tempfile
 
 from lib.as_code import ABSENT, differences
+from lib.cluster import Cluster
 from lib.http_client import VaultClient
 from lib.node import ROOT, free_port, make_certificate, wait_until
+from lib.seal import make_key
 from lib.vault import vault_node
 
 VAULT = os.environ.get("VAULT_BIN", os.path.join(ROOT, "build", "clients", "bin", "vault"))
@@ -88,6 +90,9 @@ class Confman(Client):
         self.node = vault_node(seal, tls=tls, args=["--bcrypt-cost", "4", *args]).start()
         super().__init__(self.node.vault_port, cert=self.node.cert)
         self.folder, self.close = self.node.folder, self.node.close
+        self.log_in_as_root()
+
+    def log_in_as_root(self):
         try:
             self.native("PUT", "users/root", roles=["root"])
             self.native("POST", "users/root?action=password", password="pw")
@@ -107,6 +112,39 @@ class Confman(Client):
             {"Authorization": "Bearer " + self.token} if self.token else {})
         assert status < 300, (path, status, answer)
         return answer
+
+
+class ConfmanCluster(Confman):
+    """Three members. The client talks to one that follows at first."""
+
+    def __init__(self):
+        self.cluster = Cluster(3)
+        self.close, members = self.cluster.close, list(self.cluster.members.values())
+        key = make_key(members[0].folder)
+        for m in members:
+            m.vault_port = free_port()
+            m.args = ["--bcrypt-cost", "4", "--seal-key-file", key,
+                      "--vault-listen", "127.0.0.1:%d" % m.vault_port]
+        try:
+            self.node = self.cluster.start().followers()[0]
+        except BaseException:
+            self.close()
+            raise
+        Client.__init__(self, self.node.vault_port)
+        self.folder = self.node.folder
+        self.log_in_as_root()
+
+    def leader(self):
+        return wait_until(lambda: next((m for m in self.cluster.running() if Client(
+            m.vault_port).ask("GET", "sys/leader")[1].get("is_self")), None), 30, "a member leads")
+
+    def kill_leader(self):
+        """Starts it again once another member leads."""
+        leader = self.leader()
+        leader.kill()
+        self.leader()
+        leader.start()
+        leader.wait_ready()
 
 
 class Vault(Client):

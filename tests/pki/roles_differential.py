@@ -44,7 +44,7 @@ URIS = ("spiffe://shop/a", "spiffe://shop/a/b", "spiffe://shopping/a", "SPIFFE:/
         "spiffe://shop/../a", "spiffe://shop", "urn:shop:a", "https://a.com/a", "https://a.com:8/a",
         "https://b/.com/a", "https://u@a.com/a", "spiffe://shop/a?", "spiffe://shop/%zz", "a")
 # The errors for requests that Vault grants. The manual lists each.
-STRICTER = ("is malformed", "is too long", "is not in the CSR", "has no name")
+STRICTER = ("is malformed", "is too long", "is not in the CSR", "has no name", "without NUL")
 
 
 def random_role(rng: random.Random) -> dict:

@@ -37,7 +37,7 @@ REGIONAL = Selection(
     vault="INIT (UN)?SEAL AUDIT REKEY .*WRAP CUBBYHOLE .*_LOGIN OIDC_(URL|CALLBACK) .*_TIDY "
           "(LEASE|OLD)_(LOOKUP|RENEW|REVOKE) "
           "(TOKEN|ACCESSOR)_(RENEW|REVOKE|CREATE).* .*_ORPHAN CREATE_BY_ROLE "
-          "TRANSIT_(ENCRYPT|DATAKEY)",
+          "TRANSIT_(ENCRYPT|DATAKEY) PKI_(ISSUE|SIGN|SIGN_CA|REVOKE)",
     consul=".*", eureka=".*")
 # The writes that are refused with another status than 503. MCP reports errors with 200, and etcd's
 # API does not forward. The test's regions have no cluster CA.

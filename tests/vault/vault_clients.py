@@ -105,7 +105,7 @@ class CommandTest(Case):
         both = zip(lines, *(self.outcomes(self.start(kind), lines) for kind in (Vault, Confman)))
         differ = {line: (theirs, ours) for line, theirs, ours in both if theirs[0] != ours[0]}
         print("%d of %d commands end alike" % (len(lines) - len(differ), len(lines)))
-        self.assertEqual(list(differ), ["secrets enable -path=pki pki"], differ)
+        self.assertEqual(list(differ), ["secrets enable -path=ssh ssh"], differ)
 
 
 class SingleSignOnTest(Case):
@@ -323,7 +323,7 @@ class ImportTest(Case):
         self.put(theirs, 0)
         theirs.write("secret/delete/app/0/0", versions=[2])
         theirs.write("secret/metadata/app/0/0", custom_metadata=dict(team="red"), max_versions=5)
-        for path, kind in (("mounts/team/old", "kv"), ("mounts/pki", "pki"),
+        for path, kind in (("mounts/team/old", "kv"), ("mounts/ssh", "ssh"),
                            ("mounts/transit", "transit"), ("auth/approle", "approle")):
             theirs.write("sys/" + path, type=kind)
         theirs.write("team/old/a%20b", k="v")
@@ -401,7 +401,7 @@ class ImportTest(Case):
         self.assertEqual(done, dict(planned, dry_run=False))
         self.assertEqual(done["imported"]["secrets"]["created"], self.COUNT + 1)
         self.assertEqual(sorted(done["left_behind"]), [
-            "auth/approle/role/app/secret-id", "pki/", "secret/app/0/0, version 2",
+            "auth/approle/role/app/secret-id", "secret/app/0/0, version 2", "ssh/",
             "transit/keys/stays"], done)
         ours.write("auth/approle/role/app/custom-secret-id", secret_id=role["secret_id"])
         app = Client(ours.port).login("approle/login", **role)

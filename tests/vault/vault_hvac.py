@@ -17,14 +17,15 @@ sys.path[:0] = [SOURCE, os.path.join(SOURCE, "needs")]
 
 import hvac
 
-from lib.vault_servers import Confman
+from lib.vault_servers import Confman, ConfmanCluster
 
 SUITES = (("api/secrets_engines", "test_kv_v[12].py"), ("api/secrets_engines", "test_transit.py"),
           ("api/auth_methods", "test_approle.py"), ("api/auth_methods", "test_token.py"),
           ("api/system_backend", "test_*.py"), ("v1", "test_*.py"))
 EXPECTED = {
     "test_rekey_|root_with_completion": "fails on Vault 2.0.1 too",
-    "TestLease|test_read_lease": "needs the PKI engine",
+    "TestLease|test_read_lease": "expects a certificate to have a lease",
+    "test_sign_verbatim|test_sign_self_issued|test_revoke_issuer": "the route is not supported",
     "test_audit_backend|hash_returned": "enables an audit device",
     "test_auth_backend_manipulation|test_auth_gcp": "enables the GitHub or GCP auth method",
     "generate_root_then_cancel": "generates a root token",
@@ -55,6 +56,29 @@ class Manager:
         self.server.close()
 
 
+class ClusterManager(Manager):
+    """For the PKI tests: three members, whose leader is killed halfway."""
+    running: ConfmanCluster
+
+    def start(self):
+        self.server = ClusterManager.running = ConfmanCluster()
+        self.root_token = self.server.token
+        self.client = hvac.Client(url=self.server.url, token=self.root_token)
+
+    def initialize(self):
+        self.keys = []
+
+    def unseal(self):
+        """The members have a key file."""
+
+
+class PkiResult(unittest.TestResult):
+    def startTest(self, test):
+        super().startTest(test)
+        if self.testsRun == 16:
+            ClusterManager.running.kill_leader()
+
+
 def main():
     if not os.path.isdir(SOURCE):
         print("hvac's source is not installed\n0 passed, 0 failed, 1 skipped")
@@ -62,9 +86,15 @@ def main():
     from tests.utils import get_vault_version_string, hvac_integration_test_case
     get_vault_version_string.cache = "2.0.1"    # decides which tests are skipped
     hvac_integration_test_case.shutil = mock.Mock(which=lambda name: None)    # no HA by Consul
-    hvac_integration_test_case.ServerManager = Manager
     logging.disable()
-    result = unittest.TestResult()
+    result = PkiResult()
+    hvac_integration_test_case.ServerManager = ClusterManager
+    unittest.TestLoader().discover(
+        os.path.join(SOURCE, "tests/integration_tests/api/secrets_engines"), "test_pki.py",
+        SOURCE).run(result)
+    print("PKI: %d of %d passed" % (
+        result.testsRun - len(result.failures + result.errors + result.skipped), result.testsRun))
+    hvac_integration_test_case.ServerManager = Manager
     for folder, pattern in SUITES:
         unittest.TestLoader().discover(os.path.join(SOURCE, "tests/integration_tests", folder),
                                        pattern, SOURCE).run(result)

@@ -272,7 +272,7 @@ class KvTest(unittest.TestCase):
                 ("transit/encrypt/odd", {"plaintext": "", "nonce": "YQ=="}, "nonce"),
                 ("transit/encrypt/odd", {"batch_input": [{"plaintext": "", "nonce": "YQ=="}]},
                  "batch_input.nonce"),
-                ("sys/mounts/odd", {"type": "pki"}, "pki"),
+                ("sys/mounts/odd", {"type": "ssh"}, "ssh"),
                 ("sys/mounts/odd", {"type": "kv", "local": True}, "local"),
                 ("sys/mounts/odd", {"type": "kv", "options": {"version": "3"}}, "version"),
                 ("sys/mounts/odd", {"type": "kv-v2", "config": {"plugin_name": "x"}},

@@ -23,7 +23,7 @@ void vault_pki_put(struct vault_work *w, const char *field, json_t *value);
 json_t *vault_pki_encode(struct vault_work *w, struct span pem);
 json_t *vault_pki_encode_chain(struct vault_work *w, struct span pem);
 json_t *vault_pki_encode_serial(struct vault_work *w, struct span hex);
-/* Sets `field` to the PEM, which for the format pem_bundle has the key before and `more` after it. */
+/* Sets `field` to the PEM. The format pem_bundle has the key before it and `more` after it. */
 void vault_pki_put_bundle(struct vault_work *w, const char *field, struct span pem,
                           struct span more, struct span private_key, enum cert_key_type type);
 /* Responds with a certificate or CRL alone. `form` is "pem", "der" or empty for DER. */
