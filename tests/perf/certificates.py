@@ -1,9 +1,9 @@
 """Certificates signed through Vault's API: confman beside Vault with integrated storage.
 
-    tests/perf/certificates.py [SECONDS [CASE...]]     # VAULT_BIN chooses Vault's program
+    tests/perf/certificates.py [COUNT [CASE...]]     # VAULT_BIN chooses Vault's program
 
 Both store each certificate on disk before they answer. A case names the route and the type of the
-CA's and the leaf's keys. h2load keeps 8 requests in flight on each of 8 connections.
+CA's and the leaf's keys. h2load keeps 8 requests in flight on each of 4 connections.
 """
 import json
 import os
@@ -14,7 +14,8 @@ import sys
 from lib.pki import P256, Openssl
 from lib.vault_servers import VAULT, Confman, Vault
 
-CASES = ("sign-ec", "issue-ec", "sign-rsa", "issue-rsa")
+# The slower cases sign this many times fewer certificates.
+CASES = {"sign-ec": 1, "issue-ec": 1, "sign-rsa": 3, "issue-rsa": 100}
 
 
 def cpu_seconds(server: Confman | Vault) -> float:
@@ -22,7 +23,7 @@ def cpu_seconds(server: Confman | Vault) -> float:
         return sum(map(int, f.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
-def measure(server: Confman | Vault, case: str, seconds: int) -> tuple[float, float]:
+def measure(server: Confman | Vault, case: str, count: int) -> tuple[float, float]:
     """Certificates a second, and microseconds of the server's CPU for each."""
     route, kind = case.split("-")
     server.write("sys/mounts/" + case, type="pki")
@@ -35,9 +36,7 @@ def measure(server: Confman | Vault, case: str, seconds: int) -> tuple[float, fl
     if route == "sign":
         body["csr"] = openssl.request("a.example.com",
                                       key=P256 if kind == "ec" else ("rsa:2048",))[0]
-    # An RSA key takes so long that unfinished requests would distort a timed run.
-    amount = ("-c4", "-n%d" % (10 * seconds)) if case == "issue-rsa" else (
-        "-c8", "-m8", "-D%d" % seconds)
+    amount = ("-c4", "-m8", "-n%d" % max(4, count // CASES[case]))
     before = cpu_seconds(server)
     said = subprocess.check_output(
         ["h2load", *amount, "-H", "x-vault-token: " + token, "-d", openssl.file(json.dumps(body)),
@@ -48,17 +47,17 @@ def measure(server: Confman | Vault, case: str, seconds: int) -> tuple[float, fl
     return float(done[1]), used * 1e6 / int(done[2])
 
 
-def measure_all(server: Confman | Vault, seconds: int) -> dict[str, tuple[float, float]]:
+def measure_all(server: Confman | Vault, count: int) -> dict[str, tuple[float, float]]:
     try:
-        return {case: measure(server, case, seconds) for case in sys.argv[2:] or CASES}
+        return {case: measure(server, case, count) for case in sys.argv[2:] or CASES}
     finally:
         server.close()
 
 
 def main() -> None:
-    seconds = int(sys.argv[1]) if sys.argv[1:] else 8
-    ours = measure_all(Confman(tls=True, args=("--certificates-max", "1000000")), seconds)
-    theirs = measure_all(Vault(raft=True), seconds) if os.path.exists(VAULT) else {}
+    count = int(sys.argv[1]) if sys.argv[1:] else 6000
+    ours = measure_all(Confman(tls=True, args=("--certificates-max", "1000000")), count)
+    theirs = measure_all(Vault(raft=True), count) if os.path.exists(VAULT) else {}
     for case, (rate, cpu) in ours.items():
         line = "%-9s confman %5.0f/s %6.0f us" % (case, rate, cpu)
         if theirs:

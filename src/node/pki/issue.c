@@ -120,12 +120,37 @@ static struct cert_key key_to_make(const struct pki_order *o, const struct pki_r
     return o->request.key.type == CERT_KEY_ANY ? role->key : o->request.key;
 }
 
+static bool load_cached_role(struct pki_work *w, struct span name, struct pki_role *out)
+{
+    struct node *n = w->request->call->node;
+    struct arena *arena = &n->state.pki->arena;
+    struct cached_role **first = &pki_cached(w)->roles, *c = *first;
+    const struct kv_version *v =
+        kv_get(n->machine.kv, pki_role_key(w->ca->store, name, &n->turn), 0);
+    if (!v)
+        return false;
+    while (c && (c->revision != v->mod_revision || !span_equal(c->name, name)))
+        c = c->next;
+    if (!c) {
+        /* A role that cannot be loaded must not take space in the cache at each request. */
+        if (!pki_load_role(n->machine.kv, w->ca, name, &n->turn, out))
+            return false;
+        c = ARENA_NEW(arena, struct cached_role);
+        *c = (struct cached_role){ arena_copy(arena, name), v->mod_revision, .next = *first };
+        if (!pki_load_role(n->machine.kv, w->ca, name, arena, &c->role))
+            return false;
+        *first = c;
+    }
+    *out = c->role;
+    return true;
+}
+
 enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr,
                          struct pki_role *role, struct cert_profile *out)
 {
     struct node *n = w->request->call->node;
     struct pki_request r = o->request;
-    if (!pki_load_role(n->machine.kv, w->ca, o->role, &n->turn, role))
+    if (!load_cached_role(w, o->role, role))
         return PKI_FAIL(w, ERR_NO_GRANT, "the CA %.*s has no role or grant %.*s",
                         SPAN_ARG(w->ca->name), SPAN_ARG(o->role));
     r.csr = csr ? &csr->names : NULL;

@@ -147,6 +147,7 @@ static void changed(struct node *n, const struct machine_done *d)
         struct span key = kv_key(d->own[i].now);
         if (span_starts(key, keys_prefix(KEYS_MOUNT)) ||
             span_starts(key, keys_prefix(KEYS_PKI_CA)) ||
+            span_starts(key, keys_prefix(KEYS_PKI_ROLE)) ||
             span_starts(key, keys_prefix(KEYS_PKI_REVOKED)))
             pki_forget_cas(n);
     }

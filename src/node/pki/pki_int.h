@@ -9,10 +9,18 @@
 /* A CRL's contents and number depend only on the revocations and on the period of this length. */
 enum { PKI_CRL_PERIOD_S = 3600 };
 
+struct cached_role {
+    struct span name;
+    int64_t revision;
+    struct pki_role role;
+    struct cached_role *next;
+};
+
 struct cached_ca {
     struct pki_ca ca; /* must be first, because a struct pki_ca is cast to this struct */
     struct x509_signer *signers[PKI_ISSUERS_MAX]; /* opened at their first use */
     struct cert_list crls;
+    struct cached_role *roles; /* those that have been used */
     struct cached_ca *next;
 };
 
