@@ -26,6 +26,7 @@ EXPECTED = {
     "test_rekey_|root_with_completion": "fails on Vault 2.0.1 too",
     "TestLease|test_read_lease": "expects a certificate to have a lease",
     "test_sign_verbatim|test_sign_self_issued|test_revoke_issuer": "the route is not supported",
+    "test_submit_ca_information": "imports a CA that has expired",
     "test_audit_backend|hash_returned": "enables an audit device",
     "test_auth_backend_manipulation|test_auth_gcp": "enables the GitHub or GCP auth method",
     "generate_root_then_cancel": "generates a root token",
