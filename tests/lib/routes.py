@@ -532,7 +532,7 @@ DB_ROTATE_ROLE POST database/rotate-role/s
 PKI_ISSUE POST pki/issue/r
 PKI_SIGN POST pki/sign/r
 PKI_REVOKE POST pki/revoke
-PKI_ROLE GET,POST,PATCH,DELETE pki/roles/r
+PKI_ROLE GET,POST,DELETE pki/roles/r
 PKI_ROLE LIST pki/roles
 PKI_CERTS LIST pki/certs
 PKI_REVOKED LIST pki/certs/revoked
@@ -635,6 +635,7 @@ VAULT = [
     of_vault("UNDELETE", "POST", "team/undelete/{t}", dict(versions=[1]), WRITE, KV),
     of_vault("DESTROY", "POST", "team/destroy/{t}", dict(versions=[1]), WRITE, KV),
     of_vault("SUBKEYS", "GET", "team/subkeys/{t}", None, SHOW, KV),
+    of_vault("PKI_ROLE", "PATCH", "pki/roles/r", {}, ROOT_ONLY),
     *more_of_vault(),
     of_vault("SEAL", "POST", "sys/seal", None, ROOT_ONLY),
     of_vault("ROTATE", "POST", "sys/rotate", None, ROOT_ONLY),
