@@ -3,11 +3,13 @@ import concurrent.futures
 import json
 import os
 import pathlib
+import select
+import signal
 import ssl
 from typing import Any
 
 from lib import backups
-from lib.http_client import Http, RestClient, b64
+from lib.http_client import Http, Pending, RestClient, b64
 from lib.node import Node, free_port, wait_until
 from lib.pki import Openssl
 from lib.projects import ProjectTest, Team
@@ -233,6 +235,123 @@ class CaTest(Case):
         wait_until(lambda: self.pem("trust") == root, SECONDS, "the old root is gone")
         self.assertIn("expired", self.openssl.verify(old, old["trust"]))
         self.openssl.handshake(self.issue(), old["trust"])
+
+    def test_a_new_root_may_have_the_old_subject(self) -> None:
+        self.root.put(self.path, dict(replace=True, common_name="same"))
+        old = self.issue()
+        self.root.put(self.path, dict(replace=True, common_name="same"))
+        new = self.issue()
+        for issued, trust in ((new, old["trust"]), (old, new["trust"]), (new, new["trust"])):
+            self.openssl.handshake(issued, trust)
+        self.app.post("certificates/%s/revoke" % old["serial"])
+        self.assertIn("revoked", self.openssl.verify(old, new["trust"], self.pem("crl")))
+        self.assertEqual(self.openssl.verify(new, new["trust"], self.pem("crl")), "OK")
+        self.assertIn("confman pki", self.openssl.run("x509", "-text", text=new["chain"]))
+
+    def test_a_new_certificate_for_the_same_key(self) -> None:
+        certificate, key = self.openssl.root("mine")
+        self.root.put(self.path, dict(certificate=certificate, key=key, replace=True))
+        old = self.issue()
+
+        def again(name: str, *more: str) -> Any:
+            made = self.openssl.run("req", "-x509", "-key", self.openssl.file(key), "-subj",
+                                    "/CN=" + name, "-days", "60", "-addext",
+                                    "keyUsage=keyCertSign,cRLSign", *more)
+            return dict(certificate=made, key=key, replace=True)
+        self.root.put(self.path, again("mine"))
+        self.openssl.handshake(old, self.pem("trust"))
+        for trust in (self.created["certificate"], certificate, self.pem("trust")):
+            self.openssl.handshake(self.issue(), trust)
+        company = self.openssl.root("company")
+        below = again("mine", "-CA", self.openssl.file(company[0]), "-CAkey",
+                      self.openssl.file(company[1]))
+        below["certificate"] += company[0]
+        for body in (again("renamed"), below):
+            self.assertIn("new key", self.refused(409, "ca_in_use", self.root, "PUT", self.path,
+                                                  body))
+
+    def test_the_limits_of_issuers_and_of_a_record(self) -> None:
+        first = self.issue()
+        for _ in range(7):
+            self.root.put(self.path, dict(replace=True))
+        self.assertIn("7 former", self.refused(409, "ca_in_use", self.root, "PUT", self.path,
+                                               dict(replace=True)))
+        self.openssl.handshake(self.issue(), first["trust"])
+        self.assertEqual(self.pem("crl").count("BEGIN"), 8)
+        names = ["DNS:n%d.%s" % (i, ("x" * 55 + ".") * 4 + self.host) for i in range(99)]
+        self.assertIn("16 KiB", self.refused(
+            422, "certificate_refused", self.app, "POST", "certificates",
+            dict(csr=self.openssl.request(self.host, *names)[0], ca=self.name)))
+        self.assertEqual(self.stored("cert"), 2)
+
+    def test_the_longest_chain_of_large_keys_fits(self) -> None:
+        key = self.openssl.run("genrsa", "-primes", "4", "4096")
+        path, chain = self.openssl.file(key), list[str]()
+        for depth in range(11):
+            above = ("-CA", self.openssl.file(chain[0]), "-CAkey", path) if chain else ()
+            chain.insert(0, self.openssl.run("req", "-x509", "-key", path, "-subj",
+                                             "/CN=level %d" % depth, "-days", "20", "-addext",
+                                             "keyUsage=keyCertSign,cRLSign", *above))
+        self.assertIn("at most 10", self.refused(
+            422, "ca_invalid", self.root, "PUT", self.path,
+            dict(certificate="".join(chain), key=key, replace=True)))
+        self.root.put(self.path, dict(certificate="".join(chain[1:]), key=key, replace=True))
+        csr = self.openssl.run("req", "-new", "-key", path, "-subj", "/CN=" + self.host)
+        issued = self.app.post("certificates", dict(csr=csr))
+        self.openssl.handshake(dict(issued, key=key), chain[-1])
+
+    def test_requests_for_a_crl_share_one_job(self) -> None:
+        issued = self.issue()
+        self.app.post("certificates/%s/revoke" % issued["serial"])
+        self.node.process.send_signal(signal.SIGSTOP)   # It finds all the requests at once.
+        try:
+            pending = [self.node.rest.send("GET", self.path + "/crl") for _ in range(120)]
+        finally:
+            self.node.process.send_signal(signal.SIGCONT)
+        answers = [p.read() for p in pending]
+        self.assertEqual({a.status for a in answers}, {200})
+        crls = {a.text for a in answers}    # Each signature with an EC key is different.
+        self.assertEqual(len(crls), 1)
+        self.assertIn("revoked", self.openssl.verify(issued, issued["trust"], crls.pop()))
+
+    def test_a_full_queue_refuses_and_a_stop_ends_it(self) -> None:
+        node = Node(args=["--seal-key-file", self.key_file])
+        self.addCleanup(node.close)
+        node.start()
+        node.rest.put("pki/first", {})
+        pending = [node.rest.send("PUT", "pki/slow%d" % i, dict(key_type="rsa", key_bits=4096))
+                   for i in range(130)]
+
+        def is_refused(p: Pending) -> bool:
+            has_answer = p.answer or select.select([p.connection.sock], [], [], 0)[0]
+            return bool(has_answer) and p.read().json.get("code") == "overloaded"
+        wait_until(lambda: any(map(is_refused, pending)), SECONDS, "the queue is full")
+        self.assertGreater(node.rest.metric("confman_pki_jobs_full_total"), 0)
+        for p in pending:   # The calls end before their jobs do.
+            p.close()
+        node.stop()
+
+    def test_an_import_does_not_bring_a_removed_ca_back(self) -> None:
+        vault, mount = self.vault(), "sys/mounts/" + self.name
+        vault.post("sys/import-records", dict(path=mount, fingerprint="1"))
+        self.root.delete(self.path)
+        self.assertEqual(vault.get("sys/import-records")["data"][mount], "deleted")
+
+    def test_a_grant_that_was_left_behind_is_not_inherited(self) -> None:
+        role = self.root.post("/v3/kv/range", dict(
+            key=b64("confman/pki/role/%s/shop--prod" % self.name)))["kvs"][0]["value"]
+        project = "projects/heir"
+        for environment, method, path, body in (
+                ("dev", "PUT", project, dict(environments=["dev"])),
+                ("prod", "PUT", project, dict(environments=["dev", "prod"])),
+                ("qa", "POST", project + "/environments", dict(name="qa", parent="dev"))):
+            key = "confman/pki/role/%s/heir--%s" % (self.name, environment)
+            self.root.post("/v3/kv/put", dict(key=b64(key), value=role))
+            self.root.must(method, path, body)
+            self.assertEqual(self.stored("role"), 1)
+        self.allow(project="heir")
+        self.root.put(project, dict(environments=["dev", "prod", "staging"]))
+        self.assertEqual(self.stored("role"), 2)
 
     def test_an_intermediate(self) -> None:
         company = self.openssl.root("company")

@@ -38,6 +38,12 @@ def test_a_region_that_is_cut_off_and_then_becomes_the_home() -> None:
         early, by_eu, by_both, kept = (issue(eu) for _ in range(4))
         revoke(eu, early)
         regions.settle()
+        us.cli("region", "drain", "us", "--user", "root:pw")
+        drained = issue(us)     # The services of a drained region keep running.
+        revoke(us, drained)
+        eventually(lambda: is_revoked(eu, drained))
+        us.cli("region", "recover", "--user", "root:pw")
+        regions.settle()
         with regions.without(eu):
             cut_off = issue(us)
             assert not is_revoked(us, cut_off)
@@ -48,11 +54,13 @@ def test_a_region_that_is_cut_off_and_then_becomes_the_home() -> None:
             late, new = issue(eu), issue(us)
             assert is_revoked(us, early) and is_revoked(us, cut_off)
         for region in (eu, us):
-            eventually(lambda r=region: len(r.get("certificates")["certificates"]) == 7)
+            eventually(lambda r=region: len(r.get("certificates")["certificates"]) == 8)
             assert [is_revoked(region, c) for c in (early, by_eu, by_both, cut_off)] == [True] * 4
             assert [is_revoked(region, c) for c in (kept, late, new)] == [False] * 3
         assert openssl.verify(issue(eu), kept["trust"]) == "OK"
         eu.do("DELETE", "pki/internal?force=true")
+        us.do("PUT", "pki/unused", {})
+        eu.do("DELETE", "pki/unused")
         eventually(lambda: eu.get("pki")["cas"] == us.get("pki")["cas"] == [])
 
 

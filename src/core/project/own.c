@@ -249,6 +249,8 @@ enum err own_environment_plan_add(const struct kv *kv, const struct auth *auth,
                                 .n_compares = sizeof(compares) / sizeof(*compares),
                                 .success = put,
                                 .n_success = 1 };
+    if (!out->renews) /* It inherits no grant that a merge of regions has left behind. */
+        project_end_grants(kv, p->name, NULL, e->short_name, &out->txn, arena);
     return ERR_OK;
 }
 

@@ -314,6 +314,10 @@ enum err project_plan_put(const struct kv *kv, const struct auth *auth, const st
     out->new_environments = add_environments(&b, p);
     out->txn = finish(&b);
     project_end_grants(kv, p->name, p, SPAN_NONE, &out->txn, arena);
+    /* A merge of regions can leave a grant behind, which a new environment must not inherit. */
+    struct project before;
+    project_end_grants(kv, p->name, project_load(kv, p->name, arena, &before) ? &before : NULL,
+                       SPAN_NONE, &out->txn, arena);
     return ERR_OK;
 }
 

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include "base/cert.h"
 #include "base/check.h"
 #include "io/tls/tls_int.h"
 
@@ -155,7 +156,7 @@ static bool has_pki_mark(X509 *cert)
 {
     ASN1_IA5STRING *comment = X509_get_ext_d2i(cert, NID_netscape_comment, NULL, NULL);
     bool is_marked =
-        comment && span_is(span_of(comment->data, (size_t)comment->length), TLS_PKI_MARK);
+        comment && span_is(span_of(comment->data, (size_t)comment->length), CERT_PKI_COMMENT);
     ASN1_IA5STRING_free(comment);
     return is_marked;
 }

@@ -302,7 +302,7 @@ const char *x509_sign_cross(const struct x509_signer *s, struct span ca, struct 
     if (s->cas_below_max < 1)
         return "the CA's path length does not permit it to sign another CA";
     X509 *cert = X509_new(), *subject = x509_load_cert(ca);
-    CHECK(cert != NULL);
+    CHECK(cert && x509_add_extension(cert, NULL, NID_netscape_comment, CERT_PKI_COMMENT));
     const char *why = sign(s, cert, subject && describe_cross(cert, subject, s), false, arena, out);
     X509_free(subject);
     return subject ? why : "the new CA's certificate is malformed";

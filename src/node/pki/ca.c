@@ -115,16 +115,27 @@ enum err pki_save_ca(struct pki_work *w, const struct pki_ca *ca)
 
 /* ---- the cache ---- */
 
+void pki_forget_crls(struct node *n)
+{
+    struct pki *s = n->state.pki;
+    for (struct cached_ca *c = s->cas; c; c = c->next) {
+        c->crls.n = 0;
+        c->crl_job = NULL;
+    }
+    arena_reset(&s->crl_arena);
+    s->generation++;
+}
+
 void pki_forget_cas(struct node *n)
 {
     struct pki *s = n->state.pki;
+    pki_forget_crls(n);
     for (struct cached_ca *c = s->cas; c; c = c->next)
         for (size_t i = 0; i < PKI_ISSUERS_MAX; i++)
             x509_signer_close(c->signers[i]);
     arena_reset(&s->arena);
     s->cas = NULL;
     s->is_cached = false;
-    s->generation++;
 }
 
 static void cache_ca(struct node *n, const struct mount *m)
@@ -250,7 +261,7 @@ struct setup_task {
     struct pki_setup setup;
     int64_t now_s;
     struct span trusted; /* the CAs of members, users and the mesh */
-    struct span old_anchor, old_intermediates;
+    struct span old_id, old_anchor, old_intermediates;
     int64_t old_until_s;
     struct span csr;
     struct pki_issuer made;
@@ -309,7 +320,8 @@ static void describe_issuer(const struct x509_ca *ca, struct arena *arena, struc
 static void cross_sign(struct pki_job *j, struct setup_task *t)
 {
     struct x509_issued cross;
-    if (!j->signers[0] || span_equal(t->old_anchor, t->made.anchor))
+    if (!j->signers[0] || span_equal(t->old_anchor, t->made.anchor) ||
+        span_equal(t->old_id, t->made.id))
         return;
     t->warning = x509_sign_cross(j->signers[0], t->made.certificate, &j->arena, &cross);
     if (t->warning)
@@ -363,6 +375,7 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
                                          arena_copy(arena, s->private_key) },
                               .now_s = pki_now_s(n),
                               .trusted = gather_trusted(n, arena),
+                              .old_id = arena_copy(arena, old->id),
                               .old_anchor = arena_copy(arena, old->anchor),
                               .old_intermediates = arena_copy(arena, old->intermediates),
                               .old_until_s = old->until_s };
@@ -377,6 +390,16 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
     return e == ERR_OK ? pki_start_job(w, make_issuer, true, crosses) : e;
 }
 
+/* True if a client that trusts the anchor of `made` accepts what was issued under `old`, which has
+ * the same key. An intermediate that came without its root may get it later. */
+static bool is_renewal(const struct pki_issuer *old, const struct pki_issuer *made)
+{
+    return span_equal(old->subject, made->subject) &&
+           (span_equal(old->anchor, made->anchor) || span_equal(made->anchor, made->certificate) ||
+            (span_equal(old->chain, old->intermediates) &&
+             span_contains(made->chain, old->anchor)));
+}
+
 /* A new certificate for a key that the CA has already takes the place of the old one. */
 static enum err add_issuer(struct pki_work *w, const struct pki_issuer *made, struct pki_ca *out)
 {
@@ -384,6 +407,11 @@ static enum err add_issuer(struct pki_work *w, const struct pki_issuer *made, st
     out->n_issuers = 1;
     for (const struct pki_issuer *i = w->ca->issuers; i < w->ca->issuers + w->ca->n_issuers; i++) {
         if (span_equal(i->id, made->id)) {
+            if (!is_renewal(i, made) && pki_in_use_until_s(w->request->call->node, w->ca, i->id))
+                return PKI_FAIL(w, ERR_CA_IN_USE,
+                                "the CA has issued certificates with this key under another "
+                                "subject or root, which clients would no longer accept; replace "
+                                "it with a new key");
             out->issuers[0].cross = made->cross.len ? made->cross : i->cross;
             out->issuers[0].cross_until_s =
                 made->cross.len ? made->cross_until_s : i->cross_until_s;

@@ -64,11 +64,11 @@ static void run_job(struct job *job)
         j->why = j->run(j);
 }
 
-static void job_done(struct job *job)
+static void resume(struct pki_job *j)
 {
-    struct pki_job *j = (struct pki_job *)job;
     release_signers(j);
     j->is_running = false;
+    j->follower = NULL;
     if (j->is_closed)
         arena_close(&j->arena);
     if (!call_release_hold(j->call))
@@ -79,12 +79,43 @@ static void job_done(struct job *job)
         call_resume(j->request);
 }
 
+static void job_done(struct job *job)
+{
+    struct pki_job *j = (struct pki_job *)job;
+    for (struct cached_ca *c = j->call->node->state.pki->cas; c; c = c->next)
+        if (c->crl_job == j)
+            c->crl_job = NULL;
+    for (struct pki_job *next; j; j = next) {
+        next = j->follower;
+        resume(j);
+    }
+}
+
+static void hold_call(struct pki_work *w)
+{
+    struct pki_job *j = w->job;
+    j->request = w->request;
+    j->call = w->request->call;
+    j->stopped = &j->call->node->state.pki->stopped;
+    j->is_running = w->waits = true;
+    call_hold(j->call);
+}
+
+void pki_follow_job(struct pki_work *w, struct pki_job *running)
+{
+    w->job->follower = running->follower;
+    running->follower = w->job;
+    hold_call(w);
+}
+
 enum err pki_start_job(struct pki_work *w, const char *(*run)(struct pki_job *j), bool slow,
                        size_t n_signers)
 {
     struct pki_job *j = w->job;
-    struct call *call = j->call = w->request->call;
+    struct call *call = w->request->call;
     struct pki *s = call->node->state.pki;
+    if (s->stopped) /* The pools are closed, but other subsystems may still resume calls. */
+        return ERR_STOPPED;
     uint64_t client = call_hash_user_or_host(call);
     /* A client's own jobs count twice, so it cannot fill the queue for the others. */
     size_t queued = thread_count_jobs(s->pools[slow]) +
@@ -98,11 +129,8 @@ enum err pki_start_job(struct pki_work *w, const char *(*run)(struct pki_job *j)
         return e;
     }
     j->job = (struct job){ .run = run_job, .done = job_done };
-    j->request = w->request;
     j->run = run;
-    j->stopped = &s->stopped;
-    j->is_running = w->waits = true;
-    call_hold(call);
+    hold_call(w);
     thread_submit_for_client(s->pools[slow], &j->job, client);
     return ERR_OK;
 }
@@ -113,6 +141,7 @@ static bool open_state(struct node *n)
 {
     struct pki *s = n->state.pki = mem_zero(&n->alloc, sizeof(*s));
     arena_open_small(&s->arena, &n->alloc);
+    arena_open_small(&s->crl_arena, &n->alloc);
     buf_open(&s->swept, &n->alloc);
     for (size_t slow = 0; slow < 2; slow++)
         s->pools[slow] =
@@ -136,6 +165,7 @@ static void close_state(struct node *n)
         return;
     pki_forget_cas(n);
     arena_close(&s->arena);
+    arena_close(&s->crl_arena);
     buf_close(&s->swept);
     mem_free(&n->alloc, s, sizeof(*s));
     n->state.pki = NULL;
@@ -147,9 +177,10 @@ static void changed(struct node *n, const struct machine_done *d)
         struct span key = kv_key(d->own[i].now);
         if (span_starts(key, keys_prefix(KEYS_MOUNT)) ||
             span_starts(key, keys_prefix(KEYS_PKI_CA)) ||
-            span_starts(key, keys_prefix(KEYS_PKI_ROLE)) ||
-            span_starts(key, keys_prefix(KEYS_PKI_REVOKED)))
+            span_starts(key, keys_prefix(KEYS_PKI_ROLE)))
             pki_forget_cas(n);
+        else if (span_starts(key, keys_prefix(KEYS_PKI_REVOKED)))
+            pki_forget_crls(n);
     }
 }
 

@@ -20,15 +20,17 @@ struct cached_ca {
     struct pki_ca ca; /* must be first, because a struct pki_ca is cast to this struct */
     struct x509_signer *signers[PKI_ISSUERS_MAX]; /* opened at their first use */
     struct cert_list crls;
-    struct cached_role *roles; /* those that have been used */
+    struct cached_role *roles;   /* those that have been used */
+    struct pki_job *crl_job;     /* is signing them now */
+    int64_t oldest_used_until_s; /* The oldest issuer has a certificate that lasts so long. */
     struct cached_ca *next;
 };
 
 struct pki {
-    struct arena arena; /* of the cache */
+    struct arena arena, crl_arena; /* of the cache */
     struct cached_ca *cas;
     bool is_cached;
-    int64_t generation, period; /* of the cache */
+    int64_t generation, period; /* of the cached CRLs */
     struct worker *pools[2];    /* indexed by `slow` */
     _Atomic bool stopped;
     struct buf swept; /* the key at which the scan for expired records resumes */
@@ -44,8 +46,9 @@ struct pki_job {
     struct alloc alloc;
     struct arena arena; /* wiped when the call ends */
     bool is_running, is_closed;
-    const char *why; /* what `run` has returned */
-    int64_t basis;   /* identifies the state that the result was made from, or is 0 */
+    struct pki_job *follower; /* the next one that waits for the same job */
+    const char *why;          /* what `run` has returned */
+    int64_t basis;            /* identifies the state that the result was made from, or is 0 */
     struct x509_signer *signers[PKI_ISSUERS_MAX];
     int64_t role_revision; /* likewise */
     struct span csr_text;
@@ -75,6 +78,8 @@ struct pki_job *pki_get_job(struct pki_work *w);
 /* Runs `run` on a worker, with the first n_signers signers of w->ca. */
 enum err pki_start_job(struct pki_work *w, const char *(*run)(struct pki_job *j), bool slow,
                        size_t n_signers) MUST_CHECK;
+/* Runs the request again after that of `running`. */
+void pki_follow_job(struct pki_work *w, struct pki_job *running);
 struct cert_profile pki_copy_profile(const struct cert_profile *p, struct arena *arena);
 struct cert_list pki_copy_list(struct cert_list list, struct arena *arena);
 
@@ -86,6 +91,7 @@ struct span pki_key(enum keys_prefix_id prefix, struct span store, struct span r
 void pki_encode_list(struct cert_list list, struct buf *out);
 struct cert_list pki_decode_list(struct decoder *d);
 void pki_put_ca(struct node *n, const struct pki_ca *ca, struct txn *t);
+void pki_forget_crls(struct node *n);
 void pki_forget_cas(struct node *n);
 struct cached_ca *pki_cached(struct pki_work *w); /* w->ca must be from the cache */
 /* Makes w->txn depend on the CA and its mount, and returns the revision of their last change. */
@@ -97,6 +103,7 @@ enum err pki_hold_signer(struct pki_work *w, size_t issuer, struct x509_signer *
 /* ---- issue.c, records.c ---- */
 
 enum err pki_put_certificate(struct pki_work *w, const struct pki_certificate *c) MUST_CHECK;
-/* True if an unexpired certificate of the CA has this issuer, or any if `issuer_id` is empty. */
-bool pki_is_in_use(struct node *n, const struct pki_ca *ca, struct span issuer_id);
+/* Returns the end of some unexpired certificate of the CA, or 0. It must have this issuer, unless
+ * `issuer_id` is empty. */
+int64_t pki_in_use_until_s(struct node *n, const struct pki_ca *ca, struct span issuer_id);
 void pki_remove_expired(struct node *n);

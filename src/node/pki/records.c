@@ -99,17 +99,17 @@ void pki_each_certificate(struct node *n, const struct pki_ca *ca, struct span r
 
 static bool look_for_issuer(void *context, const struct pki_certificate *c)
 {
-    struct span **wanted = context;
-    if (!(*wanted)->len || span_equal(**wanted, c->issuer_id))
-        *wanted = NULL;
-    return *wanted;
+    struct pki_certificate *wanted = context;
+    if (!wanted->issuer_id.len || span_equal(wanted->issuer_id, c->issuer_id))
+        wanted->until_s = c->until_s;
+    return !wanted->until_s;
 }
 
-bool pki_is_in_use(struct node *n, const struct pki_ca *ca, struct span issuer_id)
+int64_t pki_in_use_until_s(struct node *n, const struct pki_ca *ca, struct span issuer_id)
 {
-    struct span *wanted = &issuer_id;
+    struct pki_certificate wanted = { .issuer_id = issuer_id };
     pki_each_certificate(n, ca, SPAN_NONE, look_for_issuer, &wanted);
-    return !wanted;
+    return wanted.until_s;
 }
 
 static bool take_first(void *context, struct span key, const struct kv_version *v)
@@ -175,7 +175,16 @@ struct crl_task {
     struct x509_crl_spec specs[PKI_ISSUERS_MAX];
     struct span crls[PKI_ISSUERS_MAX];
     size_t n;
+    struct span issuer_ids;
 };
+
+static struct span join_issuer_ids(const struct pki_ca *ca, struct arena *arena)
+{
+    struct span all = SPAN_NONE;
+    for (size_t i = 0; i < ca->n_issuers; i++)
+        all = ARENA_JOIN(arena, all, ca->issuers[i].id);
+    return all;
+}
 
 static const char *sign_crls(struct pki_job *j)
 {
@@ -218,10 +227,14 @@ static enum err start_crls(struct pki_work *w)
     enum err e = kv_range(n->machine.kv, &range, &n->turn, &all);
     for (; e == ERR_OK && t->n < w->ca->n_issuers; t->n++)
         t->specs[t->n] = plan_crl(all, w->ca->issuers[t->n].id, pki_now_s(n), &w->job->arena);
+    t->issuer_ids = join_issuer_ids(w->ca, &w->job->arena);
     w->job->basis = n->state.pki->generation;
-    return e == ERR_OK ? pki_start_job(w, sign_crls, true, t->n) : e;
+    if (e == ERR_OK && (e = pki_start_job(w, sign_crls, true, t->n)) == ERR_OK)
+        pki_cached(w)->crl_job = w->job;
+    return e;
 }
 
+/* Anybody may ask, so requests share one job, and a client cannot multiply its work. */
 enum err pki_get_crls(struct pki_work *w, struct cert_list *out)
 {
     struct pki *s = w->request->call->node->state.pki;
@@ -231,14 +244,18 @@ enum err pki_get_crls(struct pki_work *w, struct cert_list *out)
     *out = cached->crls;
     if (!j || e != ERR_OK || out->n)
         return e;
-    if (!j->task)
-        return start_crls(w);
+    const struct crl_task *t = j->task;
+    if (!t || !span_equal(t->issuer_ids, join_issuer_ids(w->ca, &j->arena))) {
+        if (!cached->crl_job)
+            return start_crls(w);
+        pki_follow_job(w, cached->crl_job);
+        return ERR_OK;
+    }
     if (j->why)
         return PKI_FAIL(w, ERR_CORRUPT, "%s", j->why);
-    const struct crl_task *t = j->task;
     *out = (struct cert_list){ t->crls, t->n };
     if (j->basis == s->generation)
-        cached->crls = pki_copy_list(*out, &s->arena);
+        cached->crls = pki_copy_list(*out, &s->crl_arena);
     return ERR_OK;
 }
 
@@ -275,16 +292,18 @@ static bool is_due(struct node *n, const struct kv_version *v)
 /* A region that has not heard of a replacement still signs with the former issuer. */
 static void remove_unused_issuers(struct node *n)
 {
-    for (const struct pki_ca *ca = NULL; (ca = pki_next_ca(n, ca));) {
+    for (struct cached_ca *c = pki_next_ca(n, NULL) ? n->state.pki->cas : NULL; c; c = c->next) {
+        const struct pki_ca *ca = &c->ca;
         struct span key = pki_ca_key(ca->store, &n->turn);
         struct txn t = { .arena = &n->turn };
-        if (ca->n_issuers < 2)
+        if (ca->n_issuers < 2 || c->oldest_used_until_s >= pki_now_s(n))
             continue;
         const struct kv_version *v = kv_get(n->machine.kv, key, 0);
         bool is_settled = !regions_current_table(n->machine.regions) ||
                           (secrets_regions_are_in_sync(n) &&
                            kv_updated_ms(v) / 1000 < pki_now_s(n) - REGION_GRACE_S);
-        if (!is_settled || pki_is_in_use(n, ca, ca->issuers[ca->n_issuers - 1].id))
+        if (!is_settled ||
+            (c->oldest_used_until_s = pki_in_use_until_s(n, ca, ca->issuers[ca->n_issuers - 1].id)))
             continue;
         struct pki_ca rest = *ca;
         rest.n_issuers--;

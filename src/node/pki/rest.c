@@ -236,7 +236,7 @@ static enum err remove_ca(struct pki_call *c)
     const struct pki_ca *ca = c->work.ca;
     const struct kv *kv = c->node->machine.kv;
     struct txn *t = c->work.txn;
-    if (!c->asked->forced && pki_is_in_use(c->node, ca, SPAN_NONE))
+    if (!c->asked->forced && pki_in_use_until_s(c->node, ca, SPAN_NONE))
         return FAIL(c, ERR_CA_IN_USE,
                     "the CA %.*s has certificates that are still valid, and could no longer renew "
                     "or revoke them; to remove it anyway, give --force or ?force=true",
@@ -250,6 +250,11 @@ static enum err remove_ca(struct pki_call *c)
     txn_delete(t, pki_ca_key(ca->store, t->arena), SPAN_NONE);
     txn_delete(t, pki_key(KEYS_MOUNT, ca->name, SPAN_NONE, t->arena), SPAN_NONE);
     txn_delete(t, ARENA_JOIN(t->arena, SPAN(MOUNT_STORES), ca->store), SPAN_NONE);
+    /* As in vault_record_disabled_mount, so that the next import does not bring the CA back. */
+    struct span imported =
+        ARENA_JOIN(t->arena, SPAN("confman/vault/imported/sys/mounts/"), ca->name);
+    if (kv_get(kv, imported, 0))
+        put_text(t, imported, SPAN("deleted"));
     if (c->node->machine.regions)
         put_text(t, SPAN(KEYS_DISABLED_STORE), ca->store);
     jsonw_put_bool(respond(c, 200), "deleted", true);
@@ -268,7 +273,7 @@ static enum err send_pem(struct pki_call *c)
     c->answer.status = 200;
     c->answer.body = arena_concat_spans(c->arena, parts.items, parts.n);
     http_answer_add_header(&c->answer, "content-type", SPAN("application/x-pem-file"));
-    return ERR_OK;
+    return call_reserve_response_memory(c->request.call, c->answer.body.len);
 }
 
 /* ---- grants ---- */
@@ -344,19 +349,27 @@ static void write_certificate(struct pki_call *c, struct span ca, const struct p
     jsonw_put_text_if_set(w, "instance", r->instance);
 }
 
+static const struct pki_ca *next_with_role(struct pki_call *c, struct span role,
+                                           const struct pki_ca *ca)
+{
+    struct span named = jdoc_get_text(c->asked->body, "ca");
+    while ((ca = pki_next_ca(c->node, ca)) &&
+           ((named.len && !span_equal(named, ca->name)) ||
+            !kv_get(c->node->machine.kv, pki_role_key(ca->store, role, &c->node->turn), 0)))
+        continue;
+    return ca;
+}
+
 /* Sets the CA whose grant permits the order. If there is none, any CA with a grant says why. */
 static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const struct x509_csr *csr)
 {
     struct pki_work *w = &c->work;
     struct span named = jdoc_get_text(c->asked->body, "ca");
-    const struct pki_ca *with_grant = NULL, *chosen = NULL;
+    const struct pki_ca *with_grant = next_with_role(c, o->role, NULL), *chosen = NULL;
     struct cert_profile profile;
     struct pki_role role;
-    for (w->ca = NULL; (w->ca = pki_next_ca(c->node, w->ca));) {
-        if ((named.len && !span_equal(named, w->ca->name)) ||
-            !kv_get(c->node->machine.kv, pki_role_key(w->ca->store, o->role, w->txn->arena), 0))
-            continue;
-        with_grant = w->ca;
+    bool has_choice = with_grant && next_with_role(c, o->role, with_grant);
+    for (w->ca = with_grant; has_choice && w->ca; w->ca = next_with_role(c, o->role, w->ca)) {
         if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK)
             continue;
         if (chosen)

@@ -160,13 +160,15 @@ static bool is_paused(const struct regions *r, const struct region_prefix_rule *
 }
 
 /* True if this region may still write the key while it is drained. A drained region's services keep
- * running, so their catalog, the region's mesh CA record and its rollout reports must stay
- * current. */
+ * running, so their catalog, their certificates, the region's mesh CA record and its rollout
+ * reports must stay current. */
 static bool is_published_while_drained(const struct regions *r, struct span key)
 {
     if (span_starts(key, keys_prefix(KEYS_ROLLOUT_SEEN)) ||
         span_starts(key, keys_prefix(KEYS_OUTCOME)) ||
-        span_starts(key, keys_prefix(KEYS_DATABASE_SEEN)))
+        span_starts(key, keys_prefix(KEYS_DATABASE_SEEN)) ||
+        (span_starts(key, SPAN("confman/pki/")) && !span_starts(key, keys_prefix(KEYS_PKI_CA)) &&
+         !span_starts(key, keys_prefix(KEYS_PKI_ROLE))))
         return r->drained == REGION_DRAIN_EXCEPT_STATUS;
     return span_starts(key, keys_prefix(KEYS_CATALOG)) ||
            span_starts(key, keys_prefix(KEYS_MESH_CA));

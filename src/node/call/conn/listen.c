@@ -47,7 +47,8 @@ bool listen_open_tls(struct node *n)
         return slog_failure("TLS",
                             "client-crl-file, client-cert-allowed-... and client-cert-user need "
                             "trusted-ca-file: clients are not asked for certificates");
-    struct tls_options o = { .refuses_pki = true, .cert_file = p->cert_file,
+    struct tls_options o = { .refuses_pki = true,
+                             .cert_file = p->cert_file,
                              .key_file = p->key_file,
                              .ca_file = p->trusted_ca_file,
                              .crl_file = p->client_crl_file,

@@ -131,7 +131,8 @@ static enum err open_tls(struct peers *p, char *why)
         return config_error(why, "TLS between members", "no certificate can be made");
     if (e != ERR_OK || !a->peer_cert_file[0])
         return e;
-    struct tls_options o = { .refuses_pki = true, .cert_file = a->peer_cert_file,
+    struct tls_options o = { .refuses_pki = true,
+                             .cert_file = a->peer_cert_file,
                              .key_file = a->peer_key_file,
                              .ca_file = a->peer_trusted_ca_file,
                              .crl_file = a->peer_crl_file,
