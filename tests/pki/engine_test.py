@@ -5,7 +5,9 @@ import os
 import pathlib
 import select
 import signal
+import socket
 import ssl
+import struct
 from typing import Any
 
 from lib import backups
@@ -319,17 +321,21 @@ class CaTest(Case):
         self.addCleanup(node.close)
         node.start()
         node.rest.put("pki/first", {})
-        pending = [node.rest.send("PUT", "pki/slow%d" % i, dict(key_type="rsa", key_bits=4096))
-                   for i in range(130)]
+        pending = [node.rest.send("PUT", "pki/slow%d" % i, dict(key_type="rsa", key_bits=3072))
+                   for i in range(160)]
 
         def is_refused(p: Pending) -> bool:
             has_answer = p.answer or select.select([p.connection.sock], [], [], 0)[0]
             return bool(has_answer) and p.read().json.get("code") == "overloaded"
         wait_until(lambda: any(map(is_refused, pending)), SECONDS, "the queue is full")
         self.assertGreater(node.rest.metric("confman_pki_jobs_full_total"), 0)
-        for p in pending:   # The calls end before their jobs do.
+        for p in pending:   # A reset ends the calls before their jobs have run.
+            if not p.answer:
+                p.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER,
+                                             struct.pack("ii", 1, 0))
             p.close()
-        node.stop()
+        node.rest.put("pki/last", {})
+        self.assertEqual(node.stop(), 0)
 
     def test_an_import_does_not_bring_a_removed_ca_back(self) -> None:
         vault, mount = self.vault(), "sys/mounts/" + self.name

@@ -60,7 +60,7 @@ static void release_signers(struct pki_job *j)
 static void run_job(struct job *job)
 {
     struct pki_job *j = (struct pki_job *)job;
-    if (!*j->stopped)
+    if (!*j->stopped && !j->is_closed)
         j->why = j->run(j);
 }
 

@@ -36,7 +36,7 @@ struct pki {
     struct buf swept; /* the key at which the scan for expired records resumes */
 };
 
-/* The worker's part of a call. While it runs, the core thread does not touch it. */
+/* The worker's part of a call. While it runs, the core thread sets only is_closed and follower. */
 struct pki_job {
     struct job job; /* must be first */
     struct call *call;
@@ -45,12 +45,13 @@ struct pki_job {
     const char *(*run)(struct pki_job *j);
     struct alloc alloc;
     struct arena arena; /* wiped when the call ends */
-    bool is_running, is_closed;
+    bool is_running;
+    _Atomic bool is_closed;   /* The call has ended, so a job that has not started is skipped. */
     struct pki_job *follower; /* the next one that waits for the same job */
     const char *why;          /* what `run` has returned */
     int64_t basis;            /* identifies the state that the result was made from, or is 0 */
+    int64_t role_revision;    /* likewise */
     struct x509_signer *signers[PKI_ISSUERS_MAX];
-    int64_t role_revision; /* likewise */
     struct span csr_text;
     const char *csr_fault;
     struct x509_csr csr;
