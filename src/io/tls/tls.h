@@ -11,10 +11,10 @@ struct tls;         /* one connection; on any one thread at a time */
 enum { TLS_WHY_MAX = 400, TLS_NAME_MAX = 256 };
 enum tls_name { TLS_NAME_CN, TLS_NAME_URI, TLS_NAME_DNS, TLS_NAME_EMAIL, TLS_NAMES };
 
-/* The comment in every certificate that a CA for projects issues (node/pki). */
-#define TLS_PKI_MARK "confman pki"
-
-/* Any text may be NULL, which is "". They are copied. */
+/* Any text may be NULL, which is "". They are copied.
+ *
+ * A context that learns who its peer is from a certificate must set refuses_pki. An operator may
+ * trust a root that also has a CA for projects (node/pki) below it. */
 struct tls_options {
     const char *cert_file, *key_file; /* PEM; a server needs both, a client may have both */
     /* Server: clients must show a certificate that it signed. Client: whom to trust. "": the
@@ -33,7 +33,7 @@ struct tls_options {
     enum tls_name named_by; /* which of a certificate's names tls_peer_name tells */
     bool skip_verify;       /* client: trust anybody */
     bool any_protocol;      /* negotiates no protocol, so HTTP/2 is not used */
-    bool refuses_pki;       /* The peer's chain must not have TLS_PKI_MARK. */
+    bool refuses_pki;       /* The peer's chain must not have CERT_PKI_COMMENT. */
 };
 
 /* ERR_BAD_REQUEST with the reason, TLS_WHY_MAX bytes. */

@@ -71,7 +71,7 @@ static void resume(struct pki_job *j)
     j->follower = NULL;
     if (j->is_closed)
         arena_close(&j->arena);
-    if (!call_release_hold(j->call))
+    if (!call_release_hold(j->call) || j->is_closed)
         return;
     if (*j->stopped)
         call_refuse(j->request, ERR_STOPPED);
