@@ -334,7 +334,8 @@ class CaTest(Case):
                 p.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER,
                                              struct.pack("ii", 1, 0))
             p.close()
-        node.rest.put("pki/last", {})
+        wait_until(lambda: node.rest.ask("PUT", "pki/last", {}).status == 201, SECONDS,
+                   "the queue has room")
         self.assertEqual(node.stop(), 0)
 
     def test_an_import_does_not_bring_a_removed_ca_back(self) -> None:
