@@ -1,5 +1,6 @@
 """The CAs for projects, through confman's own API. Root only makes CAs and grants."""
 import concurrent.futures
+import contextlib
 import json
 import os
 import pathlib
@@ -8,6 +9,7 @@ import signal
 import socket
 import ssl
 import struct
+from collections.abc import Iterator
 from typing import Any
 
 from lib import backups
@@ -19,6 +21,16 @@ from lib.seal import make_key
 
 SECONDS = 60
 DAY_S = 86400
+
+
+@contextlib.contextmanager
+def paused(node: Node) -> Iterator[None]:
+    """The server then finds all the requests at once."""
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        node.process.send_signal(signal.SIGCONT)
 
 
 class Case(ProjectTest):
@@ -305,11 +317,8 @@ class CaTest(Case):
     def test_requests_for_a_crl_share_one_job(self) -> None:
         issued = self.issue()
         self.app.post("certificates/%s/revoke" % issued["serial"])
-        self.node.process.send_signal(signal.SIGSTOP)   # It finds all the requests at once.
-        try:
+        with paused(self.node):
             pending = [self.node.rest.send("GET", self.path + "/crl") for _ in range(120)]
-        finally:
-            self.node.process.send_signal(signal.SIGCONT)
         answers = [p.read() for p in pending]
         self.assertEqual({a.status for a in answers}, {200})
         crls = {a.text for a in answers}    # Each signature with an EC key is different.
@@ -321,8 +330,9 @@ class CaTest(Case):
         self.addCleanup(node.close)
         node.start()
         node.rest.put("pki/first", {})
-        pending = [node.rest.send("PUT", "pki/slow%d" % i, dict(key_type="rsa", key_bits=3072))
-                   for i in range(160)]
+        with paused(node):
+            pending = [node.rest.send("PUT", "pki/slow%d" % i, dict(key_type="rsa"))
+                       for i in range(200)]
 
         def is_refused(p: Pending) -> bool:
             has_answer = p.answer or select.select([p.connection.sock], [], [], 0)[0]
