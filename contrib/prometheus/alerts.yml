@@ -268,6 +268,19 @@ groups:
         annotations:
           runbook: docs/runbooks/alerts.md#confmansyncdown
           summary: "a sync is failing or stopped, so lookups may return instances that are gone"
+      # It has no delay, because a short-lived certificate may have only seconds left.
+      - alert: ConfmanServedCertificateExpires
+        expr: max by (job, served_by, state) (confman_served_certificate_problem{job="confman"}) > 0
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmanservedcertificateexpires
+          summary: "{{ $labels.served_by }} serves a certificate that is {{ $labels.state }}"
+      - alert: ConfmanProjectCaExpires
+        expr: max by (job) (confman_pki_cas_expiring{job="confman"}) > 0
+        labels: {severity: warning}
+        annotations:
+          runbook: docs/runbooks/alerts.md#confmanprojectcaexpires
+          summary: "a CA for projects expires soon; confman doctor names it"
       - alert: ConfmanRotationWaiting
         expr: max by (job, rotation, client, reason) (confman_rotation_waiting{job="confman"}) > 0
         for: 15m

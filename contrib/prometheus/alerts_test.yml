@@ -271,6 +271,30 @@ tests:
               summary: "the database account of an ended lease cannot be dropped; confman doctor says why"
       - eval_time: 35m
         alertname: ConfmanLeaseNotRevoked
+  - interval: 1m
+    input_series:
+      - series: 'confman_served_certificate_problem{job="confman", instance="a",
+          served_by="default/web/10.0.0.5/web-1", state="expiring"}'
+        values: '1 1 stale'
+      - {series: 'confman_pki_cas_expiring{job="confman", instance="a"}', values: '0 0 1'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ConfmanServedCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, state: expiring,
+                         served_by: default/web/10.0.0.5/web-1}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanservedcertificateexpires
+              summary: "default/web/10.0.0.5/web-1 serves a certificate that is expiring"
+      - {eval_time: 2m, alertname: ConfmanServedCertificateExpires, exp_alerts: []}
+      - {eval_time: 1m, alertname: ConfmanProjectCaExpires, exp_alerts: []}
+      - eval_time: 2m
+        alertname: ConfmanProjectCaExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman}
+            exp_annotations:
+              runbook: docs/runbooks/alerts.md#confmanprojectcaexpires
+              summary: "a CA for projects expires soon; confman doctor names it"
   # The leader changes from a to b after 10 minutes, which does not restart the alerts.
   - interval: 1m
     input_series:

@@ -121,11 +121,22 @@ void checker_interrupt(struct checker_run *r, bool silent, const char *why)
         fail(r, silent, why);
 }
 
+static void note_certificate(struct checker_run *r, const struct tls *tls)
+{
+    struct buf pem;
+    if (!tls || r->redirects || r->certificate.len)
+        return;
+    buf_open(&pem, r->checker->alloc);
+    tls_append_server_certificate(tls, &pem);
+    r->certificate = arena_take(&r->arena, &pem);
+}
+
 void checker_on_event(void *run, const struct dial_event *event)
 {
     struct checker_run *r = run;
     bool ended = event->state == DIAL_ENDED;
     struct buf out;
+    note_certificate(r, event->tls);
     if (event->state == DIAL_REFUSED || event->state == DIAL_FAILED) {
         checker_interrupt(r, event->state == DIAL_FAILED && !event->reached, event->why);
         return;

@@ -42,6 +42,9 @@ struct checker_run {
     struct probe_options options;
     unsigned redirects;              /* the number followed so far */
     struct probe_exchange *exchange; /* NULL until the connection is open */
+    /* The target's certificate in PEM, even if it has failed verification; empty if none was shown.
+     * Those of redirects are left out. */
+    struct span certificate;
     /* The ID of a running script, or 0. Only then are its output pipe and the descriptor that
      * signals its exit valid. */
     int process, output_fd, ended_fd;

@@ -287,6 +287,8 @@ REST = [
     *of_rest("CERTIFICATES", "GET HEAD", "/v1/certificates", None, KNOWN),
     *of_rest("CERTIFICATES", *CERTIFICATE, ROOT_ONLY, PROJECT, CA, GRANT),
     *of_rest("CERTIFICATE_ACME", "POST", "/v1/certificates/acme", {}, KNOWN),   # only for keys
+    *of_rest("CERTIFICATE_SERVED", "PUT", "/v1/certificates/served",
+             dict(INSTANCE, certificate=""), WRITE, REGISTER),
     *of_rest("CERTIFICATE_REVOKE", "POST", "/v1/certificates/{id}/revoke", None, ROOT_ONLY, PROJECT,
              CA, GRANT, CERTIFICATE),
     *of_rest("NOTIFICATIONS", "GET HEAD", "/v1/notifications?project=store", None, ROOT_ONLY,

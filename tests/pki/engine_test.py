@@ -39,11 +39,12 @@ class Case(ProjectTest):
     billing: Team
     openssl: Openssl
     key_file: str
+    more_args: tuple[str, ...] = ()
     count = 0
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.args = ("--vault-listen", "127.0.0.1:%d" % free_port())
+        cls.args = ("--vault-listen", "127.0.0.1:%d" % free_port(), *cls.more_args)
         super().setUpClass()
         cls.billing = Team(cls.root, "billing")
         cls.openssl = Openssl(cls.node.folder)
@@ -72,7 +73,7 @@ class Case(ProjectTest):
 
     def listed(self, client: RestClient, query: str = "") -> list[str]:
         return [c["serial"] for c in client.get("certificates" + query)["certificates"]
-                if c["ca"] == self.name]
+                if c.get("ca") == self.name]
 
     def stored(self, kind: str) -> int:
         key = "confman/pki/%s/%s" % (kind, self.name)

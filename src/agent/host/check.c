@@ -17,6 +17,7 @@ enum {
     /* Each check's first run is delayed by up to this time, so that checks do not all start at
      * once. */
     FIRST_RUN_MS = 1000,
+    CERTIFICATE_REPEAT_MS = 60000,
 };
 
 struct check_run {
@@ -146,10 +147,23 @@ static void fail(struct check_run *r, const char *why)
     finish(r, CATALOG_CRITICAL, span_text(why));
 }
 
+/* The server may lose a report without saying so, so it is repeated. */
+static void note_certificate(struct agent_registration *e, struct span pem)
+{
+    if (!pem.len || (span_equal(pem, buf_all(&e->certificate)) &&
+                     loop_now_ms(e->agent->loop) - e->sent_ms < CERTIFICATE_REPEAT_MS))
+        return;
+    buf_reset(&e->certificate);
+    buf_span(&e->certificate, pem);
+    e->status_unsent = true;
+    agent_schedule_catalog_sync(e->agent);
+}
+
 static void on_result(struct checker_run *run, enum catalog_status status, bool silent,
                       struct span output)
 {
     (void)silent;
+    note_certificate(((struct check_run *)run)->entry, run->certificate);
     finish((struct check_run *)run, status,
            run->target.kind == PROBE_SCRIPT ? output : checker_label(run, NULL, output));
 }

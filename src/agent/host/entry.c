@@ -57,6 +57,7 @@ static struct agent_registration *new_entry(struct agent *a)
     e->agent = a;
     arena_open_small(&e->arena, &cli_heap);
     buf_open(&e->output, &cli_heap);
+    buf_open(&e->certificate, &cli_heap);
     buf_open(&e->reporter, &cli_heap);
     buf_open(&e->kept_tags, &cli_heap);
     VEC_PUSH(&a->entries, &cli_heap, e);
@@ -75,6 +76,7 @@ void agent_registration_free(struct agent_registration *e)
     agent_stop_health_check(e);
     arena_close(&e->arena);
     buf_close(&e->output);
+    buf_close(&e->certificate);
     buf_close(&e->reporter);
     buf_close(&e->kept_tags);
     mem_free(&cli_heap, e, sizeof(*e));

@@ -262,7 +262,8 @@ struct agent_registration {
 
     enum catalog_status status;
     struct buf output;
-    struct buf reporter; /* the ACL token of the last check update that a member accepted */
+    struct buf certificate; /* that a TLS check has last seen, in PEM */
+    struct buf reporter;    /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
     /* If a member has refused the entry's ACL token, the hash of that token; otherwise 0. The agent
      * then no longer accepts writes with that token without asking a member. The field is reset

@@ -38,6 +38,7 @@ enum {
      * writes that they accepted without a quorum. */
     AFTER_MERGE_MS = 5000,
     REASON_MAX = 300,
+    CERTIFICATE_MAX = 32 << 10, /* It must fit into a header. */
     /* Maximum length of a maintenance reason that the agent sends. It must fit into a URL. */
     RESTORED_REASON_MAX = 2000,
 };
@@ -54,10 +55,9 @@ void agent_schedule_catalog_sync(struct agent *a)
 
 /* ---- requests ---- */
 
-void agent_sync_send_request_to_server(struct agent *a, const char *method, struct span path,
-                                       struct span token, struct span body,
-                                       void (*done)(struct upstream_request *x,
-                                                    const struct http1_response *r))
+static void send_request(struct agent *a, const char *method, struct span path, struct span token,
+                         struct span more_headers, struct span body,
+                         void (*done)(struct upstream_request *x, const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
     s->exchange = (struct upstream_request){ .done = done,
@@ -77,7 +77,16 @@ void agent_sync_send_request_to_server(struct agent *a, const char *method, stru
         headers = span_from(headers,
                             agent_build_node_name_and_token_headers(a, SPAN_NONE, &s->arena).len);
     agent_upstream_send_request(a, &s->exchange, span_text(method),
-                                ARENA_JOIN(&s->arena, SPAN("/v1/"), path), headers, body);
+                                ARENA_JOIN(&s->arena, SPAN("/v1/"), path),
+                                ARENA_JOIN(&s->arena, headers, more_headers), body);
+}
+
+void agent_sync_send_request_to_server(struct agent *a, const char *method, struct span path,
+                                       struct span token, struct span body,
+                                       void (*done)(struct upstream_request *x,
+                                                    const struct http1_response *r))
+{
+    send_request(a, method, path, token, SPAN_NONE, body, done);
 }
 
 void agent_sync_relay_write(struct agent *a, struct span path, struct span token, struct span body,
@@ -796,11 +805,24 @@ static void report_failure(struct agent_registration *e)
         agent_encode_health_check_status(a, e->status, buf_all(&e->output)), on_failure_reported);
 }
 
+/* Tells what the agent's own probe has seen. It is a header, because older servers refuse unknown
+ * fields. */
+static struct span certificate_header(struct agent_registration *e)
+{
+    struct span pem = buf_all(&e->certificate);
+    if (!e->is.check.target.len)
+        return SPAN_NONE;
+    return ARENA_JOIN(&e->agent->sync.arena,
+                      agent_sync_build_url_path(e->agent, "X-Confman-Certificate: pem=",
+                                                pem.len > CERTIFICATE_MAX ? SPAN_NONE : pem),
+                      SPAN("\r\n"));
+}
+
 void agent_sync_send_registration(struct agent_registration *e)
 {
     struct agent *a = e->agent;
     bool service = e->is.kind == CONSUL_IS_SERVICE;
-    struct span path, body = SPAN_NONE;
+    struct span path, headers = SPAN_NONE, body = SPAN_NONE;
     a->sync.kind = e->is.kind;
     a->sync.id = arena_copy(&a->sync.arena, e->is.id);
     a->sync.removes = e->gone;
@@ -828,12 +850,13 @@ void agent_sync_send_registration(struct agent_registration *e)
     } else {
         path = agent_sync_build_url_path(a, "agent/check/update/", e->is.id);
         body = agent_encode_health_check_status(a, e->status, buf_all(&e->output));
+        headers = certificate_header(e);
         e->status_unsent = false;
     }
     e->unsent = false;
     e->sent_ms = loop_now_ms(a->loop);
-    agent_sync_send_request_to_server(a, "PUT", path, agent_registration_effective_acl_token(e),
-                                      body, on_entry_sent);
+    send_request(a, "PUT", path, agent_registration_effective_acl_token(e), headers, body,
+                 on_entry_sent);
 }
 
 /* The order in which the agent sends changes to the cluster:

@@ -89,7 +89,9 @@ void dial_send(struct dial *d, struct span bytes)
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {
-    struct dial_event event = { .state = state, .in = in, .why = why, .reached = d->connected };
+    struct dial_event event = {
+        .state = state, .in = in, .why = why, .reached = d->connected, .tls = d->tls
+    };
     d->over = state >= DIAL_ENDED;
     if (d->over)
         loop_unwatch(d->loop, d->fd);

@@ -31,6 +31,7 @@ struct dial_event {
     const char *why; /* The error message, if state is DIAL_REFUSED or DIAL_FAILED. */
     /* With DIAL_FAILED: true if the connection had been established before it failed. */
     bool reached;
+    const struct tls *tls; /* NULL for plaintext; valid until the connection is closed */
 };
 
 /* Called for each event. No events follow DIAL_ENDED, DIAL_REFUSED or DIAL_FAILED. The callback may

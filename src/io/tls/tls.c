@@ -1,5 +1,6 @@
 #include "io/tls/tls.h"
 #include <openssl/err.h>
+#include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -227,6 +228,17 @@ void tls_peer_certificate(const struct tls *t, struct buf *out)
         buf_put(out, der, (size_t)len);
     OPENSSL_free(der);
     tls_append_peer_intermediate_certs(t->ssl, out);
+}
+
+void tls_append_server_certificate(const struct tls *t, struct buf *out)
+{
+    X509 *cert = sk_X509_value(SSL_get_peer_cert_chain(t->ssl), 0);
+    BIO *pem = cert ? BIO_new(BIO_s_mem()) : NULL;
+    char *text = NULL;
+    long len = pem && PEM_write_bio_X509(pem, cert) == 1 ? BIO_get_mem_data(pem, &text) : 0;
+    if (len > 0)
+        buf_put(out, text, (size_t)len);
+    BIO_free(pem);
 }
 
 void tls_peer_name(const struct tls *t, struct buf *out)

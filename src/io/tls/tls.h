@@ -63,6 +63,8 @@ bool tls_key_types_are_widely_supported(struct span certificates);
 void tls_context_request_mesh_client_certs(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
+/* Client: appends the server's own certificate as PEM, also if it has failed verification. */
+void tls_append_server_certificate(const struct tls *t, struct buf *out);
 /* Appends the peer's certificate and its intermediate CAs as DER, if it has shown one. */
 void tls_peer_certificate(const struct tls *t, struct buf *out);
 /* The earliest expiry of that certificate and its intermediate CAs, in seconds since 1970. 0: the

@@ -1,6 +1,8 @@
 /* Writes through Consul's agent endpoints: registrations, heartbeats and maintenance mode. */
 #include "base/check.h"
+#include "base/text.h"
 #include "node/consul/consul_int.h"
+#include "node/registry/served.h"
 
 static const struct {
     enum consul_op op;
@@ -81,6 +83,24 @@ static bool absence_is_unconfirmed(struct call *call)
     return consul_call_deregisters(&q->call) && !call->current && !q->agent_node.len;
 }
 
+/* With a check's status, `confman agent` sends the certificate that the check has seen. */
+static void note_certificate(struct call *call)
+{
+    const struct consul_query *q = consul_of(call);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
+    struct span text;
+    if (!c || q->call.op != CONSUL_CHECK_UPDATE ||
+        !http_header_find(&call->http, "x-confman-certificate", &text) ||
+        !span_is(span_cut(&text, '='), "pem"))
+        return;
+    const struct catalog_agent *a = catalog_find_agent(c, q->call.name_space, q->agent);
+    uint8_t *pem = arena_alloc(&call->arena, text.len + 1);
+    size_t at = 0;
+    const struct catalog_instance *i =
+        a ? catalog_find_instance_by_check_id(c, a, q->call.name, &at, &call->arena) : NULL;
+    served_note(call->node, i, at, span_of(pem, percent_decode(text, pem)));
+}
+
 static void on_written(struct call *call, enum err e)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -88,6 +108,7 @@ static void on_written(struct call *call, enum err e)
     struct span id = c->op == CONSUL_CHECK_REGISTER ? c->service_id : c->name;
     struct http_answer a;
     if (e == ERR_OK) {
+        note_certificate(call);
         consul_build_empty_response(&a);
         registry_mark_provisional(&consul_of(call)->writer, &a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||

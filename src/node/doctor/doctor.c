@@ -599,6 +599,7 @@ static void diagnose(struct survey *s, struct doctor_report *report)
     capacity_list_uses(n, n->state.doctor->capacity, reader, c);
     doctor_run_diagnostics(c, &n->turn, report);
     doctor_check_services(n, reader, report);
+    doctor_check_served(n, s->request.call ? &s->request : NULL, report);
     doctor_check_targets(n, reader, report);
 }
 

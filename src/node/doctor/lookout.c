@@ -11,6 +11,7 @@
 #include "core/notify/notify.h"
 #include "core/project/project.h"
 #include "core/txn/txn.h"
+#include "node/registry/served.h"
 #include "node/replica/replica.h"
 
 /* OPEN is followed by the problem's hash. Its value has seven lines; see describe. EXPIRING is
@@ -25,6 +26,8 @@ enum {
     PATIENT_FACTOR = 5,
     /* Every region finds the same problems in these, and only one should tell. */
     SHARED_CHECKS = 1u << DOCTOR_ROTATIONS | 1u << DOCTOR_FLAGS | 1u << DOCTOR_GUARDS,
+    /* A served certificate may have only seconds left, so it starts a check, at most this often. */
+    NEWS_MS = 3000,
     ACCOUNTS_PER_TICK = 200,
     DAY_MS = 86400000,
 };
@@ -39,6 +42,7 @@ struct lookout {
     struct change changes[2 * LOOKOUT_OPEN_MAX];
     size_t n_changes;
     int64_t checked_ms, scanned_ms; /* 0 before the first */
+    uint64_t served;                /* served_problems_hash at the last check */
     struct buf cursor;              /* the next account to look at; empty between two scans */
 };
 
@@ -342,7 +346,7 @@ static void note_finding(struct round *x, const struct doctor_report *r,
     if (SHARED_CHECKS & 1u << f->check && !replica_is_in_config_home_region(n))
         return;
     struct event e = event_of_finding(r, f);
-    if (!has_target(n, e.project) || !has_lasted(x, id, p.check))
+    if (!has_target(n, e.project) || !(has_lasted(x, id, p.check) || f->urgent))
         return;
     if (f->expires_ms) {
         e = (struct event){ .kind = EVENT_CERTIFICATE_EXPIRES,
@@ -414,8 +418,11 @@ bool lookout_tick(struct node *n, struct lookout *w)
     /* Keys are shared between regions, and only one of them should tell. */
     if (replica_clock_is_trusted(n) && replica_is_in_config_home_region(n))
         scan_accounts(n, w);
-    if (!is_due(n, w->checked_ms, CHECKS_PER_DELAY))
+    bool has_news =
+        w->served != served_problems_hash(n) && loop_now_ms(n->loop) - w->checked_ms >= NEWS_MS;
+    if (!has_news && !is_due(n, w->checked_ms, CHECKS_PER_DELAY))
         return false;
+    w->served = served_problems_hash(n);
     w->checked_ms = loop_now_ms(n->loop);
     return true;
 }

@@ -230,6 +230,7 @@ struct doctor_finding {
     bool local;         /* only the member itself can find it */
     bool forecast;      /* It also ends when it comes true, or when a restart forgets the trend. */
     bool untold;        /* it is no news for notification targets */
+    bool urgent;        /* It is told without waiting for --problem-delay. */
     int64_t expires_ms; /* of the certificate that it warns about, or 0 */
     int64_t since_ms;   /* 0 if unknown */
     struct doctor_finding *next;

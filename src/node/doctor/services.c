@@ -2,10 +2,12 @@
 #include "node/doctor/services.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "core/catalog/browse.h"
 #include "core/project/plan.h"
 #include "node/call/pipeline.h"
-#include "node/registry/registry.h"
+#include "node/registry/served.h"
+#include "node/replica/replica.h"
 
 /* From the worst to the best. A service is EMPTY if its instances were deregistered, which may well
  * be intended, or have been failing for so long that they are hidden. */
@@ -86,6 +88,15 @@ static struct span find_environment(const struct kv *kv, struct span service, st
     return SPAN_NONE;
 }
 
+static void give_to_project(const struct kv *kv, struct doctor_report *r, struct doctor_finding *f,
+                            struct span project, struct span environment)
+{
+    struct span *sources = ARENA_ARRAY(r->arena, struct span, ENVIRONMENT_LEVELS_MAX + 1);
+    f->project = project;
+    f->environments = sources;
+    f->n_environments = project_sources(kv, environment, r->arena, sources);
+}
+
 static void report(const struct kv *kv, struct doctor_report *r, enum state state,
                    const struct found *x)
 {
@@ -123,12 +134,8 @@ static void report(const struct kv *kv, struct doctor_report *r, enum state stat
     f->subject = ARENA_JOIN(r->arena, x->ns, SPAN("/"), s->key);
     f->service = name;
     f->name_space = ns;
-    if (environment.len) {
-        struct span *sources = ARENA_ARRAY(r->arena, struct span, ENVIRONMENT_LEVELS_MAX + 1);
-        f->project = p.name;
-        f->environments = sources;
-        f->n_environments = project_sources(kv, environment, r->arena, sources);
-    }
+    if (environment.len)
+        give_to_project(kv, r, f, p.name, environment);
     /* Failures of single instances are routine, and the lookups avoid them. */
     f->untold = state == PARTLY_DOWN || state == DEGRADED;
     r->empty_services += state == EMPTY;
@@ -178,4 +185,92 @@ void doctor_check_services(struct node *n, struct doctor_reader reader, struct d
     if (counts[EMPTY])
         report_rest(r, counts[EMPTY], true);
     r->unnamed |= counts[DOWN] || counts[TAKEN_OUT] ? 1u << DOCTOR_SERVICES : 0;
+}
+
+/* ---- certificates ---- */
+
+struct served_search {
+    struct node *node;
+    const struct call_request *request;
+    struct doctor_report *report;
+    struct span owner, last; /* of the last problem: its service or project, and who serves it */
+    size_t of_owner, named, rest;
+};
+
+static const char *format_time(int64_t time_s, struct arena *arena)
+{
+    char text[RFC3339_BYTES];
+    rfc3339_format(time_s * 1000, text);
+    return arena_format(arena, "%.10s at %.8s UTC", text, text + 11);
+}
+
+static void check_sighting(void *context, const struct sighting *s)
+{
+    struct served_search *x = context;
+    struct doctor_report *r = x->report;
+    enum served_state state = served_judge(x->node, s, r->arena);
+    if (state < SERVED_EXPIRING || (x->request && !served_may_see(x->request, s)))
+        return;
+    struct span who = served_by(s, r->arena), environment = s->environment;
+    struct span owner = ARENA_JOIN(r->arena, s->place.ns, s->place.service, s->project);
+    struct project p = { .name = s->project };
+    if (span_equal(who, x->last))
+        return;
+    x->of_owner = span_equal(owner, x->owner) ? x->of_owner + 1 : 0;
+    x->owner = owner;
+    x->last = who;
+    if (x->of_owner >= DOCTOR_SERVED_EACH_MAX || x->named == DOCTOR_SERVED_NAMED_MAX) {
+        x->rest++;
+        return;
+    }
+    x->named++;
+    const char *end = format_time(s->until_s, r->arena);
+    struct doctor_finding *f =
+        doctor_add(r, DOCTOR_SERVICES, state == SERVED_EXPIRING ? DOCTOR_WARNING : DOCTOR_ERROR,
+                   NULL, "The instance %.*s serves a certificate that %s%s", SPAN_ARG(who),
+                   state == SERVED_REVOKED   ? "is revoked"
+                   : state == SERVED_EXPIRED ? "expired on "
+                                             : "expires on ",
+                   state == SERVED_REVOKED ? "" : end);
+    f->action = arena_format(r->arena,
+                             "Renew it, and make the program load the new one. Its serial number "
+                             "is %.*s; see confman certificate list",
+                             SPAN_ARG(s->serial));
+    f->workload = f->urgent = true;
+    f->subject = who;
+    if (!s->ends_s) {
+        f->service = unescape(s->place.service, r->arena);
+        f->name_space = unescape(s->place.ns, r->arena);
+        environment =
+            find_environment(x->node->machine.kv, s->place.service, f->name_space, r->arena, &p);
+    }
+    if (environment.len)
+        give_to_project(x->node->machine.kv, r, f, p.name, environment);
+}
+
+void doctor_check_served(struct node *n, const struct call_request *request,
+                         struct doctor_report *r)
+{
+    struct served_search x = { .node = n, .request = request, .report = r };
+    served_each(n, check_sighting, &x);
+    if (x.rest) {
+        struct doctor_finding *f =
+            doctor_add(r, DOCTOR_SERVICES, DOCTOR_WARNING, NULL,
+                       "More instances serve a certificate that must be replaced: %zu", x.rest);
+        f->action = "To see all: confman certificate list";
+        f->workload = f->untold = true;
+        r->unnamed |= 1u << DOCTOR_SERVICES;
+    }
+    for (const struct pki_ca *ca = NULL; r->cluster->for_root && (ca = pki_next_ca(n, ca));) {
+        if (!served_ca_ends_soon(n, ca))
+            continue;
+        struct doctor_finding *f = doctor_add(
+            r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, NULL, "The CA %.*s is valid only until %s",
+            SPAN_ARG(ca->name), format_time(ca->issuers->until_s, r->arena));
+        f->action = arena_format(r->arena, "To give it a new key: confman pki replace %s",
+                                 quote(ca->name, r->arena));
+        f->subject = arena_copy(r->arena, ca->name);
+        f->workload = true;
+        f->untold = !replica_is_in_config_home_region(n);
+    }
 }

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "node/registry/served.h"
 
 enum {
     PROBE_TIMEOUT_MS = 10000,
@@ -97,7 +98,11 @@ static void finish(struct checker_run *run, enum catalog_status status, bool sil
     p->found.status = status;
     p->found.silent = silent && status == CATALOG_CRITICAL;
     p->found.output = checker_label(run, p->found.look ? p->address.host : NULL, output);
-    (void)follow_registration(p);
+    struct catalog_key_parts place;
+    if (follow_registration(p) && run->certificate.len && !p->hides_certificate &&
+        catalog_parse_key(p->found.key, CATALOG_SERVICES, &place))
+        served_note(n, catalog_find_instance_by_key(n->state.health->catalog, &place), p->found.at,
+                    run->certificate);
     health_probe_report_result_if_needed(n, &p->found);
     close_probe(p);
 }
@@ -236,6 +241,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
         close_probe(p);
         return false;
     }
+    p->hides_certificate = p->run.options.status_only;
     p->node->metrics.probes++;
     if (why)
         fail(p, false, why);

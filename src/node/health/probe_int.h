@@ -37,6 +37,7 @@ struct probe {
     struct loop_timer lookup; /* polls for the address of a redirect's host */
     struct dial *dial;        /* NULL if not connected */
     bool resolving;           /* the first lookup of the target's host name is running */
+    bool hides_certificate;   /* The target's responses must not be quoted. */
 };
 
 /* Copies the addresses of the instance and its node to p->owner, so that they stay valid if the

@@ -161,7 +161,9 @@ void metric_print_markdown(void)
         "only on the home region's leader |\n"
         "| `confman_rotation_waiting` | gauge by rotation, client and reason | 1 for each client "
         "that `confman doctor` names because it keeps an old password valid; only on that leader "
-        "|\n");
+        "|\n| `confman_served_certificate_problem` | gauge by served_by and state | 1 for an "
+        "instance that serves an expiring, expired or revoked certificate; only on the leader, and "
+        "for about 100 |\n");
     printf("| `confman_region_up`, `confman_region_lag_seconds`, `confman_region_behind_records`, "
            "`confman_region_unconfirmed_records`, `confman_region_round_trip_seconds`, "
            "`confman_region_clock_offset_seconds` | gauge by peer | replication status of each "

@@ -16,6 +16,7 @@
 #include "core/txn/txn.h"
 #include "io/x509/ca.h"
 #include "node/call/pipeline.h"
+#include "wire/json/json.h"
 
 enum {
     PKI_ISSUERS_MAX = 8,       /* of one CA: the one that signs, and former ones */
@@ -71,6 +72,8 @@ struct span pki_grant_name(const struct kv *kv, struct span project, struct span
  * of the environment's secrets. Without a project, it is root's. */
 struct call_resource pki_permission(const struct kv *kv, struct span project,
                                     struct span environment, struct arena *arena);
+/* True for root, the project's members, and those who may use the grant. */
+bool pki_may_see(const struct call_request *request, struct span project, struct span environment);
 
 struct pki_certificate {
     struct span store, role, serial, issuer_id;
@@ -85,6 +88,9 @@ struct pki_certificate {
  * colons, hyphens and upper case. */
 bool pki_find_certificate(struct node *n, const struct pki_ca *ca, struct span serial,
                           struct arena *arena, struct pki_certificate *out);
+/* Writes the record's fields in the REST API. */
+void pki_write_certificate(struct jsonw *w, struct node *n, struct span ca,
+                           const struct pki_certificate *c);
 /* Visits the unexpired certificates of the CA's roles whose names start with `role_prefix`, until
  * `visit` returns false. *c is valid only during the visit. */
 typedef bool pki_visitor(void *context, const struct pki_certificate *c);

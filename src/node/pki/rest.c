@@ -31,15 +31,14 @@ static struct jsonw *respond(struct pki_call *c, int status)
     return c->json = http_begin_json_response(c->arena);
 }
 
-/* True for root, the project's members, and those who may use the grant. */
-static bool may_see(struct pki_call *c, struct span project, struct span environment)
+bool pki_may_see(const struct call_request *request, struct span project, struct span environment)
 {
-    const struct machine *m = &c->node->machine;
+    struct node *n = request->call->node;
     struct project_role role;
-    return (project.len && project_role_of(m->auth, c->request.user, project, &role) &&
+    return (project.len && project_role_of(n->machine.auth, request->user, project, &role) &&
             role.kind < PROJECT_APP) ||
-           call_may_access_list_item(&c->request,
-                                     pki_permission(m->kv, project, environment, &c->node->turn));
+           call_may_access_list_item(request,
+                                     pki_permission(n->machine.kv, project, environment, &n->turn));
 }
 
 /* ---- CAs ---- */
@@ -71,7 +70,7 @@ static bool write_grants(struct pki_call *c, const struct pki_ca *ca, struct jso
     for (size_t i = 0; i < all.n; i++) {
         struct span name = span_from(kv_key(all.items[i]), prefix.len), folder;
         struct span project = project_split_grant_name(name, &folder);
-        if (!project.len || !may_see(c, project, folder) ||
+        if (!project.len || !pki_may_see(&c->request, project, folder) ||
             !pki_load_role(kv, ca, name, turn, &role))
             continue;
         if (!w)
@@ -80,7 +79,7 @@ static bool write_grants(struct pki_call *c, const struct pki_ca *ca, struct jso
         write_grant(w, kv, &role, turn);
         jsonw_object_end(w);
     }
-    return may_see(c, SPAN_NONE, SPAN_NONE);
+    return pki_may_see(&c->request, SPAN_NONE, SPAN_NONE);
 }
 
 static void write_ca(struct pki_call *c, const struct pki_ca *ca, struct jsonw *w)
@@ -329,15 +328,15 @@ static enum err change_grant(struct pki_call *c)
 
 /* ---- certificates ---- */
 
-static void write_certificate(struct pki_call *c, struct span ca, const struct pki_certificate *r)
+void pki_write_certificate(struct jsonw *w, struct node *n, struct span ca,
+                           const struct pki_certificate *r)
 {
-    struct jsonw *w = c->json;
     jsonw_put_text(w, "serial", r->serial);
     jsonw_put_text(w, "ca", ca);
     jsonw_put_text(w, "role", r->role);
     jsonw_put_text_if_set(w, "project", r->project);
     jsonw_put_text_if_set(w, "environment",
-                          own_environment_shorten(c->node->machine.kv, r->project, r->environment));
+                          own_environment_shorten(n->machine.kv, r->project, r->environment));
     jsonw_put_texts(w, "names", r->names.items, r->names.n);
     jsonw_put_time(w, "not_before", r->from_s * 1000);
     jsonw_put_time(w, "expires", r->until_s * 1000);
@@ -402,57 +401,11 @@ static enum err issue(struct pki_call *c)
         (e = choose_ca(c, &o, csr)) || (e = pki_issue(w, &o, &issued)) || w->waits)
         return e;
     struct jsonw *json = respond(c, 201);
-    write_certificate(c, w->ca->name, &issued.record);
+    pki_write_certificate(c->json, c->node, w->ca->name, &issued.record);
     jsonw_put_text(json, "certificate", issued.record.certificate);
     jsonw_put_text(json, "chain", pki_chain_to_send(w->ca, pki_now_s(c->node), c->arena));
     jsonw_put_text(json, "trust", pki_trust_bundle(w->ca, c->arena));
     return ERR_OK;
-}
-
-struct listing {
-    struct pki_call *call;
-    struct rest_page_window *window;
-    struct span role; /* of the last record */
-    bool is_shown;    /* The caller may see that role's records, and has asked for them. */
-    enum err err;
-};
-
-/* It runs twice for each record: first to find the page, and then to write it. */
-static bool list_one(void *context, const struct pki_certificate *r)
-{
-    struct listing *l = context;
-    struct pki_call *c = l->call;
-    if (!span_equal(l->role, r->role)) {
-        l->role = r->role;
-        l->is_shown = may_see(c, r->project, r->environment) &&
-                      (!c->environment.len || span_equal(c->environment, r->environment));
-    }
-    if (l->is_shown && !c->json)
-        rest_page_key_range_add_key(l->window, arena_copy(c->arena, r->serial));
-    if (!l->is_shown || !c->json || !rest_key_is_within_current_page(l->window, r->serial))
-        return true;
-    jsonw_object(c->json);
-    write_certificate(c, c->work.ca->name, r);
-    jsonw_object_end(c->json);
-    l->err = call_reserve_response_memory(c->request.call, c->json->out->len);
-    return l->err == ERR_OK;
-}
-
-static enum err list_certificates(struct pki_call *c)
-{
-    struct listing l = { c, rest_page_key_range_open(c->request.call->rest, c->arena),
-                         .err = ERR_OK };
-    struct span roles = c->project.len
-                            ? pki_grant_name(c->node->machine.kv, c->project, SPAN_NONE, c->arena)
-                            : SPAN_NONE;
-    for (bool writes = !l.window; !c->json; writes = true) {
-        if (writes)
-            jsonw_put_array(respond(c, 200), "certificates");
-        for (c->work.ca = NULL; !l.err && (c->work.ca = pki_next_ca(c->node, c->work.ca));)
-            pki_each_certificate(c->node, c->work.ca, roles, list_one, &l);
-    }
-    jsonw_array_end(c->json);
-    return l.err;
 }
 
 static enum err revoke(struct pki_call *c)
@@ -466,7 +419,7 @@ static enum err revoke(struct pki_call *c)
         return ERR_CERTIFICATE_NOT_FOUND;
     pki_revoke(&c->work, &r);
     respond(c, 200);
-    write_certificate(c, ca->name, &r);
+    pki_write_certificate(c->json, c->node, ca->name, &r);
     return ERR_OK;
 }
 
@@ -519,7 +472,7 @@ static enum err plan(struct pki_call *c)
     if (rest->route == ROUTE_CAS)
         return list_cas(c);
     if (rest->route == ROUTE_CERTIFICATES)
-        return c->request.writes ? issue(c) : list_certificates(c);
+        return issue(c);
     if (rest->route == ROUTE_CERTIFICATE_REVOKE)
         return revoke(c);
     c->work.ca = pki_find_ca(c->node, c->asked->name);

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "node/call/encode.h"
 #include "node/registry/partition.h"
+#include "node/registry/served.h"
 
 /* The state of one REST request for services. Allocated in the call's arena. */
 struct services_request {
@@ -89,6 +90,7 @@ static void respond_from_catalog(struct call_request *request)
     struct service_view view = { .catalog = registry_get_catalog_if_ready(call->node),
                                  .may_read = may_read,
                                  .context = request,
+                                 .write_certificates = served_write_of_instance,
                                  .is_too_stale = call->bounded ? is_too_stale : NULL,
                                  .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);

@@ -13,6 +13,7 @@
 #include "node/notify/notify.h"
 #include "node/pki/pki.h"
 #include "node/registry/registry.h"
+#include "node/registry/served.h"
 #include "node/rest/rest.h"
 #include "node/rollout/rollout.h"
 #include "node/routing/routing.h"
@@ -64,6 +65,7 @@ static const struct rest_handler
     on_notify      = { .start = notify_handle_rest },
     on_locks       = { .start = project_locks_handle_rest },
     on_pki         = { .start = pki_handle_rest },
+    on_served      = { .start = served_handle_rest },
     on_acme        = { .start = acme_handle_rest },
     on_backups     = { .start = backups_handle_rest },
     on_batches     = { .start = batches_handle_rest },

@@ -14,6 +14,7 @@
 #include "node/backup/backup.h"
 #include "node/consul/consul.h"
 #include "node/registry/registry.h"
+#include "node/registry/served.h"
 #include "node/database/job.h"
 #include "node/database/database.h"
 #include "node/dns/dns.h"
@@ -144,6 +145,7 @@ static const struct subsystem *const subsystems[] = {
     &rollouts_subsystem,
     &rotations_subsystem,
     &services_subsystem,
+    &served_subsystem,
     &mesh_subsystem,
     &consul_subsystem,
     &remote_catalogs_subsystem,

@@ -16,6 +16,8 @@ static const struct shape {
     { ROUTE_CA_GRANTS, "DELETE", "project environment", "" },
     { ROUTE_CERTIFICATES, "GET, HEAD", "project environment", "" },
     { ROUTE_CERTIFICATES, "POST", "project environment", "csr:s ttl_s:i ca:s" },
+    { ROUTE_CERTIFICATE_SERVED, "PUT", "project environment",
+      "certificate:s instance_id:s ttl_s:i" },
     { ROUTE_CERTIFICATE_ACME, "POST", "project environment", "ca:s" },
     { -1, "", "", "" },
 };
@@ -100,7 +102,7 @@ enum err rest_parse_pki_request(const struct http_request *http, struct arena *a
     enum err e = http_query_each(http->query, arena, parse_parameter, &p);
     if (e == ERR_OK && c->part.len)
         e = rest_decode_path_param(c, arena, &c->pki->name, detail);
-    if (e == ERR_OK && c->route == ROUTE_CERTIFICATES)
+    if (e == ERR_OK && (c->route == ROUTE_CERTIFICATES || c->route == ROUTE_CERTIFICATE_SERVED))
         e = rest_parse_client_labels(http, arena, c, detail);
     bool has_body = http->body.len && http_method_in_list("PUT, POST", http->method);
     return e == ERR_OK && has_body ? parse_body(http, &p) : e;

@@ -308,6 +308,8 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
         write_check(w, &host.checks[k], true, t->arena);
     jsonw_array_end(w);
     write_changes(t, i);
+    if (t->view->write_certificates && !t->from.name.len)
+        t->view->write_certificates(t->view->context, w, i, &r);
     jsonw_object_end(w);
 }
 

@@ -92,6 +92,9 @@ struct service_view {
     size_t bytes_max; /* A response is refused as soon as it grows beyond this size. */
     /* True if the copy of another region's catalog is older than the caller allows. May be NULL. */
     bool (*is_too_stale)(void *context, struct span region);
+    /* Adds the certificates that an instance of this region serves. May be NULL. */
+    void (*write_certificates)(void *context, struct jsonw *w, const struct catalog_instance *i,
+                               const struct catalog_record *r);
 };
 
 /*
