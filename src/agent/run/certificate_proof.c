@@ -130,7 +130,7 @@ static void set_overdue(struct certificate *c, const char *problem)
 }
 
 /* The report of a service's instance ends with it. Any other expires unless it is repeated. */
-static void report_sighting(struct certificate *c, struct span der, struct arena *arena)
+static void report_sighting(struct certificate *c, struct span pem, struct arena *arena)
 {
     const char *id = service_registration_id(c->r->served, arena);
     int64_t ttl_ms = REPORT_CHECKS * certificate_check_gap_ms(c);
@@ -142,7 +142,7 @@ static void report_sighting(struct certificate *c, struct span der, struct arena
     buf_reset(&c->sighting);
     jsonw_open(&w, &c->sighting);
     jsonw_object(&w);
-    jsonw_put_text(&w, "certificate", x509_der_to_pem("CERTIFICATE", der, arena));
+    jsonw_put_text(&w, "certificate", pem);
     if (id)
         jsonw_put_string(&w, "instance_id", id);
     else
@@ -185,22 +185,22 @@ static void on_seen(struct certificate *c, const struct x509_facts *seen)
 
 /* `why` is the reason if there was no handshake. That does not undo a proof: it is the health
  * check's concern. */
-static void end_probe(struct certificate *c, const char *why)
+static void end_probe(struct certificate *c, const struct tls *tls, const char *why)
 {
     char problem[PROBLEM_TEXT];
     struct arena arena;
-    struct buf chain;
+    struct buf pem;
     struct x509_facts seen;
     arena_open(&arena, &cli_heap);
-    buf_open(&chain, &cli_heap);
-    if (c->dial) {
-        dial_peer_certificate(c->dial, &chain);
+    buf_open(&pem, &cli_heap);
+    if (tls && tls_ready(tls))
+        tls_append_server_certificate(tls, &pem);
+    if (c->dial)
         dial_close(c->dial);
-        c->dial = NULL;
-    }
-    if (chain.len && x509_read_facts(buf_all(&chain), &arena, &seen)) {
+    c->dial = NULL;
+    if (pem.len && x509_read_facts(buf_all(&pem), &arena, &seen)) {
         on_seen(c, &seen);
-        report_sighting(c, buf_all(&chain), &arena);
+        report_sighting(c, buf_all(&pem), &arena);
     } else if (c->proof < PROOF_OVERDUE && now_ms() - c->awaited_ms >= SILENCE_MS) {
         snprintf(problem, sizeof(problem),
                  "no TLS handshake on port %d shows certificate %s (%.150s); check "
@@ -208,7 +208,7 @@ static void end_probe(struct certificate *c, const char *why)
                  (int)c->port, c->serial, why ? why : "it has no certificate");
         set_overdue(c, problem);
     }
-    buf_close(&chain);
+    buf_close(&pem);
     arena_close(&arena);
     bool is_watched = c->proof == PROOF_OVERDUE || !c->is_reported;
     int64_t gap_ms = is_watched ? grace_ms(c) / 2 : certificate_check_gap_ms(c);
@@ -220,7 +220,7 @@ static void on_dial(void *context, const struct dial_event *event)
 {
     struct certificate *c = context;
     c->is_ipv6 ^= event->state >= DIAL_REFUSED && !event->reached;
-    end_probe(c, event->why);
+    end_probe(c, event->tls, event->why);
 }
 
 static void on_probe(void *context)
@@ -233,12 +233,12 @@ static void on_probe(void *context)
     snprintf(address.host, sizeof(address.host), "%s", c->is_ipv6 ? "::1" : "127.0.0.1");
     snprintf(address.port, sizeof(address.port), "%d", (int)c->port);
     if (c->dial) {
-        end_probe(c, why);
+        end_probe(c, NULL, why);
     } else if ((c->dial = dial_open(&cli_heap, c->r->loop, &options, on_dial, c, &refused, why))) {
         loop_timer_set(c->r->loop, &c->probe, now_ms() + PROBE_TIMEOUT_MS);
     } else {
         c->is_ipv6 = !c->is_ipv6;
-        end_probe(c, why);
+        end_probe(c, NULL, why);
     }
 }
 

@@ -200,12 +200,6 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
     return d;
 }
 
-void dial_peer_certificate(const struct dial *d, struct buf *out)
-{
-    if (d->tls && d->open)
-        tls_peer_certificate(d->tls, out);
-}
-
 void dial_enable_tcp_reset_on_close(struct dial *d)
 {
     const struct linger none = { .l_onoff = 1, .l_linger = 0 };

@@ -45,9 +45,6 @@ struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial
 /* Sends bytes; allowed only after DIAL_OPEN. Bytes that the kernel does not accept at once are
  * buffered. */
 void dial_send(struct dial *d, struct span bytes);
-/* Appends the peer's certificate in DER, followed by its intermediate CAs. Appends nothing unless a
- * TLS handshake is complete. */
-void dial_peer_certificate(const struct dial *d, struct buf *out);
 /* Makes dial_close reset the connection, discarding any bytes that have not reached the peer. */
 void dial_enable_tcp_reset_on_close(struct dial *d);
 void dial_close(struct dial *d);

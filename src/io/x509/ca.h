@@ -57,7 +57,7 @@ struct x509_facts {
     int64_t from_s, until_s;
     bool is_ca, is_self_signed;
 };
-/* Reads the first certificate of a chain in PEM or DER. It is too slow for each issuance. */
+/* Reads the first certificate of a PEM text, or one in DER. It is too slow for each issuance. */
 bool x509_read_facts(struct span certificate, struct arena *arena, struct x509_facts *out);
 
 /* A parsed CA certificate with its chain and key. It never changes, and threads may share it. */

@@ -4,8 +4,7 @@
 
 X509 *x509_load_cert(struct span text)
 {
-    const uint8_t *at = text.data;
-    X509 *cert = text.len ? d2i_X509(NULL, &at, (long)text.len) : NULL;
+    X509 *cert = x509_decode(text, ASN1_ITEM_rptr(X509));
     if (cert)
         return cert;
     STACK_OF(X509) *all = x509_load_certs(text);
