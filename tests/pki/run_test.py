@@ -62,13 +62,13 @@ class RenewalTest(Case):
 
     def test_a_service_is_restarted_after_a_revocation(self) -> None:
         trust = self.trust()
-        self.start(*SHORT, "--service", self.name, "--port", self.port, "--host", "127.0.0.1",
+        self.start(*SHORT, "--service", "shop", "--port", self.port, "--host", "127.0.0.1",
                    "--drain", "0", *self.server())
         first = self.served(trust)
         self.delivery("running")
         self.cli.must("certificate", "revoke", first)
         second = self.served(trust, first)
-        self.assertEqual(self.servers_of(second)[0]["service"], self.name)
+        self.assertEqual(self.servers_of(second)[0]["service"], "shop")
         self.delivery("running")
 
     def test_a_replaced_ca_is_taken_up_and_old_clients_still_connect(self) -> None:
@@ -88,7 +88,7 @@ class BrokenReloadTest(Case):
     def test_it_is_named_until_the_reload_works_again(self) -> None:
         trust = self.trust()
         (self.folder / "broken").touch()
-        process = self.serve(*SHORT, *HUP)
+        process = self.serve(*SHORT, *HUP, "--map", self.name + "=")
         first = self.served(trust)
         self.delivery("running")
         self.cli.must("certificate", "revoke", first)
