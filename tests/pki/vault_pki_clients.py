@@ -91,7 +91,7 @@ class ClientsTest(unittest.TestCase):
             return subprocess.run(
                 [CERT_MANAGER, self.server.url, "pki/sign/web", login["role_id"],
                  login["secret_id"]], input=self.openssl.request(name, "DNS:" + name)[0],
-                capture_output=True, text=True, env={}, check=False)
+                capture_output=True, text=True, env=dict(HOME=self.server.folder), check=False)
 
         self.assertIn("web.example.org", sign("web.example.org").stderr)
         for step in (lambda: None, self.server.kill_leader,
@@ -129,7 +129,7 @@ class ImportTest(unittest.TestCase):
         theirs.write("pki/config/urls", issuing_certificates="http://ca.example.com/ca")
         for name, fields in {"plain": {}, "unstored": dict(no_store=True), "shop--prod": {},
                              "own": dict(allowed_domains_template=True)}.items():
-            theirs.write("pki/roles/" + name, **fields)
+            theirs.must("PUT", "pki/roles/" + name, fields)
         planned, done = self.run_import("--dry-run"), self.run_import()
         self.assertEqual(done, dict(planned, dry_run=False))
         self.assertEqual(sorted(done["left_behind"]), [

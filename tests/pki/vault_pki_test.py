@@ -72,8 +72,8 @@ class VaultPkiTest(ProjectTest):
     def test_formats(self) -> None:
         der = self.write("issue/web", common_name="a.example.com", format="der",
                          private_key_format="pkcs8")
-        leaf = x509.load_der_x509_certificate(base64.b64decode(der["certificate"]))
-        key = serialization.load_der_private_key(base64.b64decode(der["private_key"]), None)
+        leaf: Any = x509.load_der_x509_certificate(base64.b64decode(der["certificate"]))
+        key: Any = serialization.load_der_private_key(base64.b64decode(der["private_key"]), None)
         self.assertEqual(leaf.public_key().public_numbers(), key.public_key().public_numbers())
         self.assertEqual(int(der["serial_number"].replace(":", ""), 16), leaf.serial_number)
         self.assertEqual(self.raw("ca"), base64.b64decode(der["issuing_ca"]))
@@ -93,8 +93,8 @@ class VaultPkiTest(ProjectTest):
         kept = b"".join(path.read_bytes().rstrip(b"\0") for path in files)
         self.assertIn(certificate.splitlines()[1].encode(), kept)
         for pem in (*keys, key):
-            number = serialization.load_pem_private_key(pem.encode(), None).private_numbers()
-            self.assertNotIn(number.private_value.to_bytes(32, "big"), kept)
+            loaded: Any = serialization.load_pem_private_key(pem.encode(), None)
+            self.assertNotIn(loaded.private_numbers().private_value.to_bytes(32, "big"), kept)
             self.assertNotIn(pem.splitlines()[1].encode(), kept)
 
     def test_policies_decide(self) -> None:
@@ -105,7 +105,7 @@ class VaultPkiTest(ProjectTest):
                 (app, "issue/web", dict(name, ttl="2h")), (app, "roles/web", {}),
                 (app, "revoke", dict(serial_number=serial)), (self.nobody, "issue/web", name),
                 (Client(PORT, self.shop.tokens["prod"]), "issue/web", name)):
-            self.assertEqual(self.status(client, path, **body), 403, path)
+            self.assertEqual(client.ask("PUT", "%s/%s" % (self.ca, path), body)[0], 403, path)
         self.assertEqual(self.token(self.ca + "/*", "delete").ask("DELETE", self.ca + "/root")[0],
                          403)
 
