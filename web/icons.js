@@ -10,6 +10,7 @@ export const ICONS = {
   drafts: "M4 20h4L19 9l-4-4L4 16ZM13 7l4 4",
   deliveries: "M4 12h6M14 6h6M14 12h6M14 18h6M10 12V6h4M10 12v6h4",
   services: "M4 5h16v6H4ZM4 13h16v6H4ZM7.5 8h.01M7.5 16h.01",
+  certificates: "M12 15a6 6 0 1 0 0-12 6 6 0 0 0 0 12ZM8.5 14 7 21l5-2 5 2-1.5-7",
   rules: "M12 3l8 3v6c0 4.5-3.4 7.6-8 9-4.6-1.4-8-4.5-8-9V6ZM8.5 12l2.5 2.5 4.5-5",
   quotas: "M4 18a8 8 0 1 1 16 0M12 18l4-6",
   settings: "M4 7h16M4 17h16M9 4v6M15 14v6",

@@ -48,6 +48,7 @@ const TABS = {
   flags: "Flags",
   secrets: "Secrets",
   services: "Services",
+  certificates: "Certificates",
   drafts: "Drafts",
   audit: "Audit",
 };

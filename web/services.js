@@ -48,6 +48,7 @@ import { may, mayAllBelow, mayBelow } from "./rights.js";
 import { undo } from "./rollback.js";
 import { titleIn } from "./scope.js";
 import { TYPING_MS, searchServer } from "./search.js";
+import { servedFacts } from "./served.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 
 /**
@@ -59,7 +60,8 @@ import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
  *   of_host?: boolean}} Check
  * @typedef {{id: string, host: string, port: number, health: Health, zone: string, tags: string[],
  *   why: string, notice?: string, provisional?: boolean, checks: Check[],
- *   changes: Change[], node: string, metadata: Record<string, string>}} Instance
+ *   changes: Change[], node: string, metadata: Record<string, string>,
+ *   certificates?: import("./served.js").Judged[]}} Instance
  * @typedef {{check: string, status: Health, output: string, since: string}} Change
  */
 
@@ -339,7 +341,11 @@ function instanceRow(x, _, shown) {
     x.provisional && hint("This member accepted it without a quorum. It is not committed yet."),
     tone !== "good" && h("p", {}, sentence(reasonOf(x))),
     x.notice && !x.why.includes(x.notice) ? hint(x.notice) : null,
-    facts([["Node", x.node], ...Object.entries(x.metadata)]),
+    facts([
+      ["Node", x.node],
+      ...Object.entries(x.metadata),
+      ...(x.certificates ?? []).flatMap(servedFacts),
+    ]),
     x.checks.map((c) => [
       hint(
         `${c.name || c.id}${c.of_host ? " (host)" : ""}: ${c.status}`,

@@ -11,6 +11,7 @@ import { configs } from "./configs.js";
 import { flags } from "./flags.js";
 import { flag } from "./flag.js";
 import { secrets } from "./secrets.js";
+import { certificates, hasCas } from "./certificates.js";
 import { leases } from "./leases.js";
 import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
@@ -94,6 +95,13 @@ export const VIEWS = {
     narrows: true,
     explain: explainServices,
   },
+  certificates: {
+    title: "Certificates",
+    group: "Operate",
+    open: certificates,
+    narrows: true,
+    used: hasCas,
+  },
   regions: {
     title: "Regions",
     group: "Operate",
@@ -159,6 +167,7 @@ export const MANUAL = {
   drafts: "configs/reviews.md",
   rollouts: "configs/rollouts.md",
   services: "services/discovery.md",
+  certificates: "secrets/certificates.md",
   regions: "regions/model.md",
   mesh: "services/mesh.md",
   deliveries: "configs/push.md",

@@ -18,6 +18,7 @@ from lib.node import confman_bin
 from lib.npm import install
 from lib.projects import Team, enable_auth
 from lib.seal import sealed_node
+from web.certifying import certifying
 from web.demo import shop
 from web.rotating import rotating
 from web.static_site import static_site
@@ -73,6 +74,8 @@ def test_web_ui():
                 "url": judging.url, "tokens": Team(enable_auth(judging), "shop").tokens})
         if wanted("rotation_"):
             environment["PAGE_ROTATION"] = servers.enter_context(rotating())
+        if wanted("certificates_"):
+            environment["PAGE_PKI"] = json.dumps(servers.enter_context(certifying()))
         if wanted("flags_report_a_split"):
             environment["PAGE_UPGRADED"] = servers.enter_context(upgraded())
         if wanted("regions_"):

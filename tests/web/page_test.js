@@ -13,6 +13,7 @@ const tests = {
   ...require("./flags_test.js"),
   ...require("./secrets_test.js"),
   ...require("./rotations_test.js"),
+  ...require("./certificates_test.js"),
   ...require("./shapes_test.js"),
   ...require("./keyboard_test.js"),
   ...require("./lists_test.js"),
