@@ -4,6 +4,7 @@
 - A write changes only what it names.
 - Off stays off, and revoked stays revoked.
 - Schemas, types, references, reviews, quotas and `deny` hold in every API.
+- A certificate has only names that its grant allowed at the time, and a revoked one is in the CRL.
 - Exit statuses, `deliveries` and `who-can` are true.
 - After every accepted change, each environment's applications can load their configs.
 

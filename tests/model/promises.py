@@ -1,7 +1,9 @@
 """What must hold after every step. Each promise compares the server with `world.m`."""
 import base64
+import re
 from typing import Any, Callable, NamedTuple
 
+from lib.pki import Openssl
 from model.state import APPS, SCHEMAS, Flag, State, is_flag
 from model.world import FIRST_SECRETS, Violation, World, difference, expect_equal, user_name
 
@@ -164,6 +166,23 @@ def revoked_credentials_fail(world, step):
         key["user"]: "expires_at_ms" in key for key in world.root.get("projects/shop")["keys"]
         if key["role"] != "public"},
         {user_name(who): user.expires for who, user in world.m.users.items() if "shop--" in who})
+
+
+@promise(stored("ca_grants", "certificates", prefixes=["pki/"]))
+def only_granted_certificates_exist_and_the_crl_has_the_revoked(world, step):
+    """The model has only certificates whose names were in the grant of their time."""
+    m, get = world.m, world.root.get
+    expect_equal("the CA's grants", {(grant["project"], grant["environment"]): grant["names"]
+                                     for grant in get("pki/internal")["grants"]},
+                 {place: names for place, names in m.ca_grants.items() if names})
+    expect_equal("the certificates",
+                 {c["serial"]: (c["project"], c["environment"], c["names"], "revoked_at" in c)
+                  for c in get("certificates")["certificates"]},
+                 {world.serials[label]: one for label, one in m.certificates.items()})
+    crl = Openssl.run("crl", "-noout", "-text",
+                      text=world.rest.expect(200, "GET", "pki/internal/crl").text)
+    expect_equal("the CRL", set(re.findall(r"serial number: (\w+)", crl.lower())),
+                 {world.serials[label] for label, one in m.certificates.items() if one.revoked})
 
 
 # ---- What confman reports is true. ----

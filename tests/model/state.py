@@ -86,6 +86,13 @@ class Preview(NamedTuple):
     personal: bool
 
 
+class Certificate(NamedTuple):
+    project: str
+    env: str
+    names: tuple
+    revoked: bool = False
+
+
 class App(NamedTuple):
     name: str
     kind: str               # sdk; or `confman run`, which does a restart or a reload
@@ -158,6 +165,8 @@ class State:
         self.rollout: Rollout | None = None
         self.previews: dict[str, Preview] = {}
         self.directories: dict[str, Any] = {}
+        self.ca_grants: dict[tuple, tuple] = {}     # names, by (project, environment)
+        self.certificates: dict[str, Certificate] = {}
         self.has_aborted = False    # whether a rollout was ever rolled back
         self.epoch = 0          # counts the changes that may outdate a draft or rollout
         self.refusals: list[str] = []

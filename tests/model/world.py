@@ -146,6 +146,7 @@ class World(contextlib.ExitStack):
         self.revoked = []       # (user, API, token)
         self.revisions = []     # for each entry of m.past
         self.drafts, self.rollout = {}, None    # the server's IDs
+        self.serials = {}       # for each entry of m.certificates
         self.apps, self.public_keys = {}, {}
 
     def start(self):
@@ -182,6 +183,11 @@ class World(contextlib.ExitStack):
         m.past = ()
         for project in PROJECTS:
             root.put("projects/" + project, dict(review=["prod"]))
+        root.put("pki/internal", {})
+        for env in ("dev", "prod"):
+            m.ca_grants["shop", env] = ("*.shop.svc",)
+            root.post("pki/internal/grants",
+                      dict(project="shop", environment=env, names=m.ca_grants["shop", env]))
 
     def add_users(self):
         m, root = self.m, self.root
