@@ -12,9 +12,9 @@ import { address } from "./view.js";
 
 /**
  * @typedef {{name: string, since: string, service?: string, ns?: string, id?: string}} Server
- * @typedef {import("./served.js").Judged & {ca?: string, role?: string, project?: string,
- *   environment?: string, user?: string, client?: string, instance?: string, revoked_at?: string,
- *   served_by: Server[], served_count: number}} Certificate
+ * @typedef {import("./served.js").Judged & {id: string, ca?: string, role?: string,
+ *   project?: string, environment?: string, user?: string, client?: string, instance?: string,
+ *   revoked_at?: string, served_by: Server[], served_count: number}} Certificate
  */
 
 const POLL_MS = 10000,
@@ -23,11 +23,6 @@ const FIRST_COMMAND = "confman certificate issue NAME --dir tls";
 
 export const hasCas = async () => (await probe("/v1/pki"))?.cas.length > 0;
 
-/**
- * Serial numbers of other issuers need not be unique.
- * @type {(c: Certificate) => string}
- */
-const idOf = (c) => (c.ca ? c.serial : `${c.serial} ${c.issuer} ${c.not_before}`);
 /** @type {(c: Certificate) => string} */
 const titleOf = (c) => c.names[0] ?? c.serial;
 /** @type {(c: Certificate) => string} */
@@ -136,14 +131,15 @@ export function certificates(view) {
       [c.serial, ...c.names, holderOf(c), placeOf(c), ...c.served_by.map((s) => s.name)].some((x) =>
         x.toLowerCase().includes(find),
       );
-    list.show([...all.values()].filter(matches).map(idOf), none);
+    const ids = [...all.keys()].filter((id) => matches(at(id)));
+    list.show(ids, none);
   }
   function drawDrawer() {
     const c = all.get(view.get("id")),
       before = opened;
     opened = JSON.stringify(c);
     if (opened === before) return;
-    list.choose(c ? idOf(c) : "");
+    list.choose(c?.id ?? "");
     if (!c) return view.closeDrawer();
     view.drawer({
       title: titleOf(c),
@@ -170,7 +166,7 @@ export function certificates(view) {
       if (mine !== asked || view.closed) return;
       const outdated = items.filter((c) => c.outdated).length;
       items.sort((a, b) => +!a.outdated - +!b.outdated || titleOf(a).localeCompare(titleOf(b)));
-      all = new Map(items.map((c) => [idOf(c), c]));
+      all = new Map(items.map((c) => [c.id, c]));
       cas = found.cas.filter(
         (/** @type {import("./cas.js").Ca} */ ca) =>
           mayAll() || !project || ca.grants.some((g) => g.project === project),

@@ -41,6 +41,7 @@ SERVERS = {
     "first-week.md": ["--audit-log", "audit.log", "--seal-key-file", "seal.key"],
     "start.md": ["--seal-key-file", "seal.key"],
     "secrets.md": ["--seal-key-file", "seal.key"],
+    "certificates.md": ["--seal-key-file", "seal.key"],
     "seal.md": ["--seal-key-file", "seal.key"],
     "audit.md": ["--audit-log", "audit.log"],
     "environments.md": ["--seal-key-file", "seal.key"],

@@ -71,7 +71,7 @@ class Member(Step):
 
     def accepted(self, world, reply):
         named = ({key["name"] for key in reply.json["seen_keys"]} if self.api == "rest" else
-                 set(re.findall(r"has seen the key ([\w-]+)", reply.text)))
+                 set(re.findall(r"has (?:seen|bound) the key ([\w-]+)", reply.text)))
         expect_equal("the keys that a leaver has seen", named & {key[6:] for key in KEYS},
                      self.seen)
 
