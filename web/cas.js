@@ -28,8 +28,12 @@ function duration(s) {
 }
 
 /** @type {(box: HTMLSelectElement, choices: any[], value?: string) => void} */
-const offer = (box, choices, value = "") =>
-  box.replaceChildren(...select("", choices, value).options);
+function offer(box, choices, value = "") {
+  const next = select("", choices, value),
+    chosen = next.value;
+  box.replaceChildren(...next.options);
+  box.value = chosen; // Moving the options changes the selection.
+}
 
 /** @type {(box: HTMLSelectElement, s?: number) => void} */
 function offerLifetimes(box, s) {

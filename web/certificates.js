@@ -106,9 +106,9 @@ export function certificates(view) {
   const at = (/** @type {string} */ id) => /** @type {Certificate} */ (all.get(id));
   /** @type {() => import("./list.js").Column[]} */
   const columns = () => [
-    { title: "Names", width: "1.5fr", cell: (id) => wrapped(at(id).names.join(", ") || id) },
+    { title: "Names", width: "2fr", cell: (id) => wrapped(at(id).names.join(", ") || id) },
     { title: "State", cell: (id) => certificateState(at(id)) },
-    { title: "Served by", cell: (id) => cut(serversOf(at(id)) || "–") },
+    { title: "Served by", width: "1.5fr", cell: (id) => cut(serversOf(at(id)) || "–") },
     minor("Issued to", holderOf),
     minor(project ? "Environment" : "Project", (c) => (project ? c.environment ?? "" : placeOf(c))),
     { ...minor("Expires", (c) => clock(c.expires)), by: (id) => Date.parse(at(id).expires) },
@@ -192,7 +192,7 @@ export function certificates(view) {
   const create = mayAll() && addButton("New CA", () => createCa().then(read));
   view.root.append(
     head(titleIn(view, "Certificates"), summary, create),
-    bar(search(view, "Search by name, serial or instance")),
+    bar(search(view, "Name, serial or instance")),
     list.node,
     casBox,
   );

@@ -1,6 +1,6 @@
 // Certificates and their CA, on the server of certifying.py. The second test follows the first.
 const assert = require("node:assert");
-const { close, inspectEveryLook, open, row } = require("./browser.js");
+const { becomes, close, inspectEveryLook, open, row } = require("./browser.js");
 
 const server = () => JSON.parse(process.env.PAGE_PKI);
 
@@ -56,6 +56,8 @@ module.exports = {
   async certificates_an_outdated_one_is_found_and_revoked() {
     const old = await asApplication("POST", "certificates", { csr: server().csr });
     await asApplication("PUT", "certificates/served", { certificate: old.certificate });
+    // Of two certificates that are issued in the same second, neither is the newer one.
+    await becomes(() => Date.now() >= Date.parse(old.issued_at) + 1000, true);
     await asApplication("POST", "certificates", { csr: server().csr });
 
     const owner = await openAs("shop-owner", "#/project?project=shop");

@@ -37,7 +37,7 @@ def certifying() -> Iterator[dict[str, Any]]:
         context.load_cert_chain(openssl.file(foreign), key)
         threading.Thread(target=shake_hands, args=(listener, context), daemon=True).start()
         port = listener.getsockname()[1]
-        check = dict(http=f"https://127.0.0.1:{port}/", tls_skip_verify=True, interval_s=1)
+        check = dict(http=f"https://127.0.0.1:{port}/", skip_verify=True, interval_s=1)
         shop.rest["prod"].post("register", dict(service="shop", host="127.0.0.1", port=port,
                                                 checks=[check]))
         yield dict(url=node.url, key=shop.tokens["prod"], csr=openssl.request("api.shop.svc")[0])
