@@ -4,7 +4,7 @@ import { h, button, clock, count, dialog, note, plural, since } from "./dom.js";
 import { call, get, probe, queryOf } from "./http.js";
 import { List, wrapped } from "./list.js";
 import { addButton, banner, bar, cut, empty, facts, failure, group, head } from "./parts.js";
-import { hint, link, search, update } from "./parts.js";
+import { hint, link, phone, search, update } from "./parts.js";
 import { mayAll, mayAllBelow, secretKey } from "./rights.js";
 import { titleIn } from "./scope.js";
 import { certificateState } from "./served.js";
@@ -107,8 +107,8 @@ export function certificates(view) {
   /** @type {() => import("./list.js").Column[]} */
   const columns = () => [
     { title: "Names", width: "2fr", cell: (id) => wrapped(at(id).names.join(", ") || id) },
-    { title: "State", cell: (id) => certificateState(at(id)) },
-    { title: "Served by", width: "1.5fr", cell: (id) => cut(serversOf(at(id)) || "–") },
+    { title: "State", width: "9.5rem", cell: (id) => certificateState(at(id)) },
+    { ...minor("Served by", serversOf), width: "1.5fr", minor: phone.matches },
     minor("Issued to", holderOf),
     minor(project ? "Environment" : "Project", (c) => (project ? c.environment ?? "" : placeOf(c))),
     { ...minor("Expires", (c) => clock(c.expires)), by: (id) => Date.parse(at(id).expires) },

@@ -21,7 +21,6 @@ const VIEW_OF_CHECK = {
   sinks: { view: "sinks", action: "See sinks" },
   regions: { view: "regions", action: "See regions" },
   services: { view: "services", action: "See services" },
-  certificates: { view: "certificates", action: "See certificates" },
   guards: { view: "rules", action: "See guards" },
 };
 const QUORUM_RUNBOOK = {

@@ -48,8 +48,8 @@ const TABS = {
   flags: "Flags",
   secrets: "Secrets",
   services: "Services",
-  certificates: "Certificates",
   drafts: "Drafts",
+  certificates: "Certificates",
   audit: "Audit",
 };
 
