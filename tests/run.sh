@@ -14,10 +14,11 @@ priority=0
 # These suites generate load or start hundreds of processes, which is slow under the sanitizers.
 # `make check` runs them without sanitizers, and `make soak` with them.
 heavy=$(
-    printf 'tests/%s_test.py ' access/password_cache cli/docs cluster/init_join cluster/production \
-        cluster/recipes cluster/runbooks cluster/setup_guards consul/consul_timeout \
-        pipeline/fairness pipeline/write_turns regions/region_faults regions/region_join \
-        regions/region_standby storage/full_disk storage/init_restore storage/log_growth
+    printf 'tests/%s_test.py ' access/password_cache changes/large_change cli/docs \
+        cluster/init_join cluster/production cluster/recipes cluster/runbooks cluster/setup_guards \
+        consul/consul_timeout pipeline/fairness pipeline/write_turns projects/matrix \
+        regions/region_faults regions/region_join regions/region_standby storage/full_disk \
+        storage/init_restore storage/log_growth
 )
 
 totals() {
@@ -154,6 +155,8 @@ stage_check() {
         in_memory step heavy env CONFMAN_NETWORK_THREADS=2 CONFMAN_BIN=build/quick/confman \
             CONFMAN_DRIVER=build/quick/driver $pytest $heavy
         others=$(printf -- '--ignore %s ' $heavy)
+        # This test of `make test` starts no server.
+        others="$others --deselect tests/model/model_test.py::test_every_operation_is_drawn"
         in_memory step sanitized tests/sanitized.sh asan $pytest -n $(($(nproc) + 3)) $others
     } &
     step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
