@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// lastReportLimit is how long the reports may delay Close.
-const lastReportLimit = 2 * time.Second
-
 type watchList struct {
 	IntervalMS int64 `json:"interval_ms"`
 	Metrics    []struct{ Name, Kind string }
@@ -31,7 +28,7 @@ func (t *tracker) run() {
 	defer close(t.done)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	go func() { <-t.client.closing; sleep(ctx, lastReportLimit); cancel() }()
+	go func() { <-t.client.closing; sleep(ctx, t.client.options.Timeout/2); cancel() }()
 	process, sequence := fmt.Sprintf("%x-%x", random(1<<62), random(1<<62)), 0
 	report, interval := map[string]any{}, 5*time.Second // an empty report asks for the watches
 	for isClosing, last := false, 2; last > 0; {

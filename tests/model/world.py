@@ -170,6 +170,7 @@ class World(contextlib.ExitStack):
         root.put("environments/qa", dict(parent="default"))
         for project in PROJECTS:
             root.put("projects/" + project, dict(environments=["dev", "prod"]))
+            root.post(f"projects/{project}/metrics", dict(name="errors", kind="rate", margin=0.01))
         for secret in FIRST_SECRETS:
             m.secrets[secret] = (dict(password="password0", user="user0"),)
             root.put("secrets/{1}?namespace={0}".format(*secret.split("/", 1)),

@@ -22,8 +22,11 @@ class HeldVersionTest(ProjectTest):
                                                          "with": "pay"}),
                 (owner, "POST", "rollback?emergency=down",
                  dict(key="shop/a", version=1, environment="prod")),
+                (owner, "POST", "projects/shop/metrics", dict(name="m", kind="mean", margin=1)),
                 (app, "POST", "locks/nightly:acquire", dict(id="5f2c1d0e9b8a7c6d")),
                 (self.root, "PUT", "projects/shop", dict(git_review=["prod"])),
                 (self.root, "PUT", "issuers/k8s", dict(url="https://k8s.example", keys=KEYS))):
             self.assertEqual(client.ask(method, path, body).json.get("code"), "level", path)
+        guard = dict(rollout=dict(gates=[dict(metric="m")]))
+        self.assertIn("needs release 0.5", self.root.ask("PUT", "guards/shop/", guard).text)
         self.assertEqual(self.root.get("status")["revision"], before)

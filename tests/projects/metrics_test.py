@@ -46,7 +46,7 @@ class MetricsTest(ProjectTest):
                                     (2, "--mean --margin 5%", "no percentage"),
                                     (2, "--rate --margin nan", "a fraction"),
                                     (2, "--above 3ms --margin 1%", "--above takes a number"),
-                                    (1, "--rate --margin 5", "0.005 is half a percentage point"),
+                                    (1, "--rate --margin 5", "margin must be below 1 (100%)"),
                                     (0, "--rate --margin 5% --dry-run", "would set the metric")):
             done = self.cli.expect(status, "project", "metric", "set", "failed", *words.split())
             self.assertIn(hint, done.output)

@@ -1,11 +1,12 @@
 """Rollouts that a project's metric watches: what starts, what is decided, and what people see."""
+import contextlib
 import datetime
 import itertools
 import json
 import pathlib
 from typing import Any
 
-from lib.fleet import QUICK
+from lib.fleet import QUICK, Program
 from lib.node import wait_until
 from lib.outcomes import METRIC, Reporter, cells
 from lib.projects import ProjectTest, Team
@@ -177,6 +178,34 @@ class DecisionTest(Case):
         self.assertNotIn("confidence", outcome)
         self.assertEqual(read(), [1] * 4)
 
+    def test_a_canary_that_shuts_down_during_a_hold_is_replaced(self) -> None:
+        key = self.team.name + "/pool"
+        self.developer.set_config(key, 1, "prod")
+        programs = [self.enterContext(contextlib.closing(
+            Program([self.node.endpoint], "prod", f"web; host=h{i}", user="root")))
+            for i in range(2)]
+        self.start(changes=[dict(key=key, value=2)], waves=[dict(count=1)])
+        self.reach("held", 0)
+        self.cli.must("rollout", "next", self.id)
+        self.reach("held", 1)
+        wait_until(lambda: self.status()["gate"] == "metric", SECONDS, "the metric's hold")
+        other, canary = sorted(programs, key=lambda p: p.values[key])
+        self.root.post("subscribe/" + canary.welcome["stream"], dict(type="leave"))
+        canary.close()
+        wait_until(lambda: other.values[key] == 2, SECONDS, "another canary")
+
+
+class FirstReportTest(Case):
+    args = (*QUICK, "--outcome-interval-ms", "60000")
+
+    def test_nothing_holds_before_a_first_report_can_arrive(self) -> None:
+        self.start()
+        self.reach("going", 1)
+        wait_until(lambda: self.status().get("bake_left_ms") == 0, SECONDS, "the bake time's end")
+        self.report(new=cells(100, 50), control=cells(100))
+        self.assertEqual([e["what"] for e in self.reach("undone", 1)["log"]],
+                         ["started", "wave", "undone"])
+
 
 class StartTest(Case):
     def watching(self, environment: str = "prod", **fields: Any) -> list[tuple[str, bool]]:
@@ -204,6 +233,15 @@ class StartTest(Case):
         self.refused(400, "bad_request", self.developer, "POST",
                      "txn?environment=prod&watch=failed", dict(changes=self.plan()["changes"]))
         self.assertEqual(self.developer.get("rollouts")["items"], [])
+
+    def test_flags_that_hash_differently_cannot_share_a_watch(self) -> None:
+        other = self.team.name + ".other"
+        self.developer.put(f"flags/{other}?environment=prod", dict(percentage=0, bucketing="flipt"))
+        changes = [*self.plan()["changes"],
+                   dict(kind="flag", key=other, value=dict(ON, bucketing="flipt"))]
+        self.assertIn("hash their users differently",
+                      self.refusal(422, "rollout_invalid", changes=changes))
+        self.assertEqual(self.watching(changes=changes, gates=[]), [])
 
     def test_every_way_of_starting_takes_watch_and_gets_the_metrics_that_always_watch(self) -> None:
         self.owner.post(self.metrics, dict(METRIC, name="errors", always=["prod"]))

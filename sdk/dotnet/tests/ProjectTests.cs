@@ -39,6 +39,9 @@ internal static class ProjectTests
             $"{each.Metric} {string.Concat(each.Context.Values)} {each.Value}")),
             "failed ann 1; latency  12");
         Equal(fake.Errors.Count, 1);
+        await fake.Client.DisposeAsync();
+        fake.Client.Track("latency", 1);
+        Equal(fake.Errors.Count, 2);
     }
 
     public static async Task ALoginGoesOnlyToItsOwnCluster()

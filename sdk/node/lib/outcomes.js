@@ -71,6 +71,13 @@ class Reporter {
    * @param {string} metric @param {object | undefined} context @param {number} value
    * @param {OnError} onError */
   track(metric, context, value, onError) {
+    if (this.#closing.signal.aborted) this.#warn(onError, metric, "the client is closed");
+    else this.#accept(metric, context, value, onError);
+  }
+
+  /** @param {string} metric @param {object | undefined} context @param {number} value
+   * @param {OnError} onError */
+  #accept(metric, context, value, onError) {
     this.#used = true;
     if (typeof value !== "number" || !(Math.abs(value) <= VALUE_MAX)) {
       return this.#warn(onError, metric, "the value must be a finite number from -1e15 to 1e15");
@@ -109,7 +116,7 @@ class Reporter {
    * @param {Outcome} outcome */
   keep(...outcome) {
     if (this.#early && this.#early.length < EARLY_MAX) this.#early.push(outcome);
-    if (this.#onError || this.#closing.signal.aborted) return;
+    if (this.#onError) return;
     this.#onError = outcome[3];
     onExit(this.#beforeExit);
     void this.#run();
@@ -158,7 +165,7 @@ class Reporter {
     }
     const early = this.#early ?? [];
     this.#early = undefined;
-    for (const outcome of early) this.track(...outcome);
+    for (const outcome of early) this.#accept(...outcome);
   }
 
   /** @param {{interval_ms: number, metrics: any[], watches: any[]}} answer */

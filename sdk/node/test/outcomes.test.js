@@ -46,6 +46,9 @@ test("keys are read as in an evaluation, and early contexts are copied", async (
   for (context.targetingKey of [42, "42", "bob"]) flags.track("load", context, 1);
   await client.close();
   assert.deepEqual(cells.map((cell) => cell[1]).sort(), [1, 2]);
+  const warned = once(client, "error");
+  flags.track("load", context, 1);
+  assert.match((await warned)[0].message, /closed/);
 });
 
 test("an old server is named", async (t) => {

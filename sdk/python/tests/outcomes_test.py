@@ -47,6 +47,8 @@ class OutcomesTest(Case):
             thread.join()
         self.client.close()
         self.assertEqual(self.cells(*self.posts(1)), [[8000, 16000, 32000]])
+        self.flags.track("load", {"targetingKey": "ann"}, 2)
+        self.assertIn("closed", str(self.errors.get(timeout=SECONDS)))
 
     def test_child_of_a_fork_reports_only_its_own_outcomes(self):
         self.await_watches()

@@ -48,16 +48,17 @@ static const char *parse_numbers(const struct jdoc *object, struct outcome_metri
 {
     const struct jdoc *limit = jdoc_get(object, "limit");
     if (m->kind != OUTCOME_SHARE && limit)
-        return "/limit: only a metric of kind \"share\" has a limit";
+        return "only a metric of kind \"share\" has a limit";
     if (m->kind == OUTCOME_SHARE &&
         (!outcome_read_number(limit, &m->limit) || fabs(m->limit) > OUTCOME_VALUE_MAX))
-        return "/limit: a share counts the values above a limit; give a number from -1e15 to 1e15";
+        return "a share counts the values above a limit; give a number from -1e15 to 1e15";
     if (!outcome_read_number(jdoc_get(object, "margin"), &m->margin) || m->margin < MARGIN_MIN ||
         m->margin > OUTCOME_VALUE_MAX)
-        return "/margin: give the least harm that matters, as a number from 1e-9 to 1e15 in the "
+        return "the margin is the least harm that matters: a number from 1e-9 to 1e15 in the "
                "metric's unit";
     if (m->kind != OUTCOME_MEAN && m->margin >= 1)
-        return "/margin: must be below 1 for a rate or a share; 0.005 is half a percentage point";
+        return "a rate's or share's margin must be below 1 (100%); 0.005 is half a percentage "
+               "point";
     return NULL;
 }
 
@@ -67,7 +68,7 @@ static const char *parse_always(const struct jdoc *always, struct outcome_metric
     for (size_t i = 0; list && i < always->n; i++)
         valid &= jdoc_is(&always->items[i], JDOC_STRING) && always->items[i].text.len;
     if (!valid)
-        return "/always: must be true, false or a list of environments";
+        return "always must be true, false or a list of environments";
     m->always = list ? always->n > 0 : always && always->truth;
     m->environments = list && m->always ? always : NULL;
     return NULL;
@@ -79,7 +80,7 @@ const char *outcome_metric_parse(const struct jdoc *object, struct arena *arena,
     static const char *const fields[] = { "name", "kind", "limit", "better", "margin", "always" };
     *out = (struct outcome_metric){ .name = jdoc_get_text(object, "name") };
     if (!jdoc_is(object, JDOC_OBJECT))
-        return "/: a metric is an object with a name, a kind and a margin";
+        return "a metric is an object with a name, a kind and a margin";
     for (size_t i = 0; i < object->n; i++) {
         struct span name = object->items[i].name;
         bool known = false;
@@ -87,20 +88,20 @@ const char *outcome_metric_parse(const struct jdoc *object, struct arena *arena,
             known |= span_is(name, fields[k]);
         if (!known)
             return arena_format(arena,
-                                "/%.100s: unknown field; a metric has name, kind, limit, better, "
+                                "unknown field \"%.100s\"; a metric has name, kind, limit, better, "
                                 "margin and always",
                                 arena_text(arena, name));
     }
     const char *error = outcome_check_name(out->name);
     if (error)
-        return arena_format(arena, "/name: %s", error);
+        return error;
     while (!span_is(jdoc_get_text(object, "kind"), kinds[out->kind]))
         if (out->kind++ == OUTCOME_SHARE)
-            return "/kind: must be \"rate\", \"mean\" or \"share\"";
+            return "the kind must be \"rate\", \"mean\" or \"share\"";
     struct span better = jdoc_get_text(object, "better");
     out->higher_is_better = span_is(better, "higher");
     if (jdoc_get(object, "better") && !out->higher_is_better && !span_is(better, "lower"))
-        return "/better: must be \"lower\" or \"higher\"";
+        return "better must be \"lower\" or \"higher\"";
     error = parse_numbers(object, out);
     return error ? error : parse_always(jdoc_get(object, "always"), out);
 }
@@ -126,14 +127,6 @@ void outcome_write_definition(struct jsonw *w, const struct outcome_metric *m)
         outcome_write_number(w, "limit", m->limit);
     jsonw_put_string(w, "better", m->higher_is_better ? "higher" : "lower");
     outcome_write_number(w, "margin", m->margin);
-}
-
-bool outcome_metric_always_watches(const struct outcome_metric *m, struct span environment)
-{
-    for (size_t i = 0; m->environments && i < m->environments->n; i++)
-        if (span_equal(m->environments->items[i].text, environment))
-            return true;
-    return m->always && !m->environments;
 }
 
 const char *outcome_cell_of_value(const struct outcome_metric *m, double value,

@@ -45,13 +45,12 @@ struct outcome_metric {
 const char *outcome_kind_name(enum outcome_kind kind);
 /* Returns what is wrong with a metric's name, or NULL. */
 const char *outcome_check_name(struct span name);
-/* Parses and validates a metric. `out` points into `object`. Returns NULL, or an error that starts
- * with a JSON Pointer. The caller checks that the environments exist. */
+/* Parses and validates a metric. `out` points into `object`. Returns NULL, or an error that names
+ * the field. The caller checks that the environments exist. */
 const char *outcome_metric_parse(const struct jdoc *object, struct arena *arena,
                                  struct outcome_metric *out);
 /* Writes the fields that outcome_metric_parse reads into an object that the caller has opened. */
 void outcome_metric_write_json(struct jsonw *w, const struct outcome_metric *m);
-bool outcome_metric_always_watches(const struct outcome_metric *m, struct span environment);
 
 /* ---- cells: some outcomes, added up ---- */
 
@@ -94,7 +93,7 @@ bool outcome_add_host(struct outcome_tally *t, size_t metric, size_t wave, struc
 void outcome_keep_hosts(struct outcome_tally *t,
                         bool (*takes_part)(void *context, uint32_t bucket, uint32_t application),
                         void *context);
-/* Adds another region's tally. The longer history is kept. Into an empty tally, this copies. */
+/* Adds another region's tally. The histories are joined. Into an empty tally, this copies. */
 void outcome_merge(struct outcome_tally *into, const struct outcome_tally *from);
 
 /* Appends the stored form. */

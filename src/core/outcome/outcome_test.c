@@ -84,27 +84,26 @@ static const char *parse(const char *text)
 TEST(outcome_metric_errors_name_the_field)
 {
     static const char *const cases[][2] = {
-        { "[]", "/: " },
-        { "{'name':'a b','kind':'rate','margin':0.1}", "/name: " },
-        { "{'name':'a','margin':0.1}", "/kind: " },
-        { "{'name':'a','kind':'rate'}", "/margin: " },
-        { "{'name':'a','kind':'rate','margin':1}", "/margin: " },
-        { "{'name':'a','kind':'mean','margin':1e999}", "/margin: " },
-        { "{'name':'a','kind':'mean','margin':0}", "/margin: " },
-        { "{'name':'a','kind':'share','margin':0.1}", "/limit: " },
-        { "{'name':'a','kind':'rate','margin':0.1,'limit':3}", "/limit: " },
-        { "{'name':'a','kind':'rate','margin':0.1,'better':true}", "/better: " },
-        { "{'name':'a','kind':'rate','margin':0.1,'always':[1]}", "/always: " },
-        { "{'name':'a','kind':'rate','margin':0.1,'unit':'s'}", "/unit: " },
+        { "[]", "object" },
+        { "{'name':'a b','kind':'rate','margin':0.1}", "name has" },
+        { "{'name':'a','margin':0.1}", "kind" },
+        { "{'name':'a','kind':'rate'}", "margin" },
+        { "{'name':'a','kind':'rate','margin':1}", "margin" },
+        { "{'name':'a','kind':'mean','margin':1e999}", "margin" },
+        { "{'name':'a','kind':'mean','margin':0}", "margin" },
+        { "{'name':'a','kind':'share','margin':0.1}", "limit" },
+        { "{'name':'a','kind':'rate','margin':0.1,'limit':3}", "limit" },
+        { "{'name':'a','kind':'rate','margin':0.1,'better':true}", "better" },
+        { "{'name':'a','kind':'rate','margin':0.1,'always':[1]}", "always" },
+        { "{'name':'a','kind':'rate','margin':0.1,'unit':'s'}", "unit" },
     };
     start();
     for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++) {
         const char *error = parse(cases[i][0]);
-        EXPECT(error && !strncmp(error, cases[i][1], strlen(cases[i][1])));
+        EXPECT(error && error[0] != '/' && strstr(error, cases[i][1]));
     }
     EXPECT(!parse("{'name':'slow','kind':'share','limit':300,'margin':0.01,'always':['prod']}"));
-    EXPECT(outcome_metric_always_watches(&metric, SPAN("prod")));
-    EXPECT(!outcome_metric_always_watches(&metric, SPAN("dev")));
+    EXPECT(metric.always && span_is(metric.environments->items[0].text, "prod"));
     struct outcome_cell c;
     EXPECT(!outcome_cell_of_value(&metric, 300, &c) && c.sum == 0);
     EXPECT(!outcome_cell_of_value(&metric, 301, &c) && c.sum == 1);

@@ -8,6 +8,9 @@
 #include "base/format.h"
 #include "base/text.h"
 
+/* One report learns of a new wave, the next brings its outcomes, and then they are stored. */
+enum { FIRST_OUTCOMES_INTERVALS = 3 };
+
 struct step_context {
     const struct rollout *r;
     struct rollout_leader_state *m;
@@ -130,6 +133,20 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
     return NULL;
 }
 
+/* A metric has the whole bake time to collect its evidence, and at least the time that the first
+ * outcomes need to arrive. A new leader bakes again, which does not end a hold. But a wave whose
+ * clients have left must get new ones, or no more outcomes would come. */
+static enum rollout_verdict verdict_of_undecided_metric(const struct step_context *x)
+{
+    if (rollout_is_held_by_metric(x->s) && !x->m->empty_ms)
+        return ROLLOUT_HOLDS;
+    if (x->f->now_ms < bake_end_ms(x->r, x->m))
+        return ROLLOUT_GOOD;
+    return x->f->now_ms - x->m->baking_ms < FIRST_OUTCOMES_INTERVALS * x->f->outcome_interval_ms
+               ? ROLLOUT_PENDING
+               : ROLLOUT_HOLDS;
+}
+
 /* Returns the effective verdict of gate i. An approval gate does not block before the wave's
  * observation period is over (`baked`), so until then it counts as passed. Any other gate counts as
  * passed if an operator has asked to skip to the next wave. */
@@ -139,12 +156,8 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
     enum rollout_gate_kind kind = kind_at(x->r, i);
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
-    /* A metric has the whole bake time to collect its evidence. A new leader bakes again, which
-     * does not end a hold. */
     if (kind == ROLLOUT_METRIC && (v == ROLLOUT_PENDING || v == ROLLOUT_HOLDS))
-        return x->f->now_ms >= bake_end_ms(x->r, x->m) || rollout_is_held_by_metric(x->s)
-                   ? ROLLOUT_HOLDS
-                   : ROLLOUT_GOOD;
+        return verdict_of_undecided_metric(x);
     if (v != ROLLOUT_HOLDS && rollout_gate_is_remote(kind) &&
         x->m->requested_ms[i - ROLLOUT_BUILTIN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
         return ROLLOUT_PENDING;

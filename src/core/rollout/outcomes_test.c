@@ -121,3 +121,24 @@ TEST(rollout_flags_hash_alike_only_with_one_seed)
     }
     arena_close(&arena);
 }
+
+TEST(rollout_late_harm_counts_in_a_wave_without_a_control)
+{
+    setup("{\"flags\":true,\"percent\":10},{\"flags\":true}");
+    struct rollout r = { .plan = plan, .state.n_waves = 2 };
+    struct outcome_tally *t = outcome_tally_open(&heap);
+    struct outcome_judgement j;
+    r.plan.gates[r.plan.n_gates++] =
+        (struct rollout_gate){ .kind = ROLLOUT_METRIC,
+                               .metric = { .name = SPAN("failed"), .margin = 0.005 } };
+    for (int failed = 0; failed <= 50; failed += 50) {
+        for (size_t b = 0; b < OUTCOME_BUCKETS; b++) {
+            outcome_add_users(t, 0, 1, OUTCOME_NEW, b, (struct outcome_cell){ 99, failed, failed });
+            outcome_add_users(t, 0, 1, OUTCOME_CONTROL, b, (struct outcome_cell){ 99, 0, 0 });
+        }
+        EXPECT(rollout_judge_metric(&r, 0, t, &j).wave == (failed ? 1 : 2));
+        EXPECT(j.verdict == (failed ? OUTCOME_BREAKS : OUTCOME_UNUSED));
+    }
+    outcome_tally_close(t);
+    arena_close(&arena);
+}

@@ -775,6 +775,7 @@ struct rollout_inputs {
     struct span region; /* this cluster's region */
     /* The sum of all regions' stored outcomes, if this is the home region; it may be NULL. */
     const struct outcome_tally *outcomes;
+    int64_t outcome_interval_ms; /* between an application's reports */
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.

@@ -215,6 +215,7 @@ static void on_census_done(void *context)
                                              ? rollout_load_outcomes(n->machine.kv, r->id, &n->turn)
                                              : NULL;
         f.outcomes = outcomes;
+        f.outcome_interval_ms = n->params.outcome_interval_ms;
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

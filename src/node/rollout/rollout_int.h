@@ -132,6 +132,8 @@ struct watched_rollout {
     struct watched_rollout *next;
     int64_t id, written_ms;
     struct outcome_tally *tally; /* NULL while it equals the stored record */
+    bool in_region;              /* the cluster was a region when it loaded the tally */
+    bool showed_harm;            /* at the leader's last step */
     /* The flag that sorts users into groups, as of this revision of the rollout's state. */
     int64_t state_revision;
     struct arena arena;

@@ -44,9 +44,20 @@ static struct outcome_tally *load_own(struct node *n, int64_t id)
     return t ? t : outcome_tally_open(&n->alloc);
 }
 
+static void drop_tally(struct watched_rollout *w)
+{
+    outcome_tally_close(w->tally);
+    w->tally = NULL;
+}
+
+/* A cluster that becomes a region begins a new record, and the old one still counts. */
 static struct outcome_tally *tally_of(struct node *n, int64_t id)
 {
     struct watched_rollout *w = outcomes_of_rollout(n, id);
+    bool in_region = regions_local_name(n->machine.regions).len > 0;
+    if (w->in_region != in_region)
+        drop_tally(w);
+    w->in_region = in_region;
     return w->tally ? w->tally : (w->tally = load_own(n, id));
 }
 
@@ -70,10 +81,8 @@ void outcomes_on_key_changed(struct node *n, struct span key)
     if (!span_starts(key, keys_prefix(KEYS_OUTCOME)) || replica_is_caught_up_leader(n))
         return;
     for (struct watched_rollout *w = n->state.rollouts->watched; w; w = w->next)
-        if (span_equal(key, own_key(n, w->id))) {
-            outcome_tally_close(w->tally);
-            w->tally = NULL;
-        }
+        if (span_equal(key, own_key(n, w->id)))
+            drop_tally(w);
 }
 
 /* ---- adding ---- */
@@ -303,7 +312,9 @@ void outcomes_store(struct node *n, const struct rollout *r, const struct rollou
     int64_t intervals = (now_ms - w->written_ms) / write_interval_ms(n, r);
     if (!ends && rollout_plan_has_change_of_kind(&r->plan, false))
         keep_readers(n, t, stored, census);
-    bool urgent = add_points(n, r, t) || ends;
+    /* Harm is stored at once, but only when it appears: a lost home region cannot roll back. */
+    bool harm = add_points(n, r, t), urgent = ends || (harm && !w->showed_harm);
+    w->showed_harm = harm;
     if (urgent ? outcome_progress(t) > progress
                : outcome_is_worth_writing(t, progress, intervals)) {
         struct txn txn = { .arena = &n->turn };

@@ -6,7 +6,7 @@ from typing import Any
 from lib.http_client import b64
 from model.operations.configs import as_draft
 from model.rules import change, completed, differing
-from model.state import Flag, Skip, State, is_flag
+from model.state import PROJECTS, Flag, Skip, State, area_of, is_flag
 from model.step import Step
 from model.world import Caller, Reply, Violation, store_key
 
@@ -111,7 +111,7 @@ class ApplyFlag(Definition):
 
 
 class RollOutFlag(Definition):
-    """Rolls a definition out to the end, in one step."""
+    """Rolls a definition out to the end, in one step. In a project, a metric watches it."""
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
@@ -128,11 +128,28 @@ class RollOutFlag(Definition):
 
     def rest(self, c: Caller) -> Reply:
         changes = [dict(kind="flag", key=self.name, value=self.definition())]
-        return c.rest("POST", "rollouts", dict(changes=changes, bake_s=3600), environment=self.env)
+        gates = [dict(metric="errors")] * (area_of(self.name) in PROJECTS)
+        return c.rest("POST", "rollouts", dict(changes=changes, bake_s=3600, gates=gates),
+                      environment=self.env)
+
+    def report(self, world: Any, path: str) -> None:
+        """The outcomes count only if they are for the flag's own project."""
+        for project in sorted(PROJECTS, key=lambda p: p != area_of(self.name)):
+            app = world.root.using(headers={"x-confman-project": project})
+            route = "outcomes?environment=" + self.env
+            if project == area_of(self.name):
+                world.until("the watch", lambda: app.post(route, {})["watches"])
+                watch, = app.post(route, {})["watches"]
+            app.post(route, dict(process=f"{path} {project}", sequence=1, counts=[dict(
+                watch=watch["watch"], metric="errors", group="new", cells=[[0, 5, 1, 1]])]))
+        world.until("the stored outcomes", lambda: world.root.get(path)["outcomes"][0].get(
+            "new") == dict(count=5, mean=0.2))
 
     def accepted(self, world: Any, reply: Reply) -> None:
         super().accepted(world, reply)
         path = f"rollouts/{reply.json['id']}"
+        if area_of(self.name) in PROJECTS:
+            self.report(world, path)
 
         def has_ended() -> bool:
             world.root.ask("POST", path + ":next", {})

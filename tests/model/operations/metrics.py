@@ -33,7 +33,8 @@ class SetMetric(Step):
     def accepted(self, world: World, reply: Reply) -> None:
         listed = {p: [m["name"] for m in world.root.get(f"projects/{p}/metrics")["metrics"]]
                   for p in PROJECTS}
-        expect_equal("the metrics", listed, {p: ["failed"] * (p == self.project) for p in PROJECTS})
+        expect_equal("the metrics", listed,
+                     {p: ["errors"] + ["failed"] * (p == self.project) for p in PROJECTS})
         path = f"projects/{self.project}/metrics"
         for who in (who for who in sorted(world.m.users) if who in world.tokens):
             roles = world.m.roles(who)

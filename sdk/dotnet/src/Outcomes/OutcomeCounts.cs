@@ -33,6 +33,16 @@ internal sealed class OutcomeCounts(ConfmanClient client, Action startReporter)
 
     public void Track(string metric, FlagContext? context, double value)
     {
+        if (client.IsClosing)
+        {
+            Warn($"the metric {metric} was not counted: the client is closed");
+            return;
+        }
+        Accept(metric, context, value);
+    }
+
+    private void Accept(string metric, FlagContext? context, double value)
+    {
         try
         {
             if (!(Math.Abs(value) <= 1e15))
@@ -106,7 +116,7 @@ internal sealed class OutcomeCounts(ConfmanClient client, Action startReporter)
             if (_list is null && _early.Count < MostEarly)
             {
                 var copy = context?.ToDictionary(field => field.Key, field => CopyOf(field.Value));
-                _early.Add(() => Track(metric, copy, value));
+                _early.Add(() => Accept(metric, copy, value));
             }
             return _list is null;
         }

@@ -5,9 +5,6 @@ namespace Confman;
 /// <summary>Sends the counts of outcomes, and learns from the responses what is watched.</summary>
 internal sealed class OutcomeReporter(ConfmanClient client, OutcomeCounts counts)
 {
-    /// <summary>How long the reports may delay the client's disposal.</summary>
-    private static readonly TimeSpan s_lastReportLimit = TimeSpan.FromSeconds(2);
-
     private readonly string _process = Guid.NewGuid().ToString();
     private string? _report; // It is repeated unchanged until a server answers.
     private long _sequence;
@@ -16,7 +13,8 @@ internal sealed class OutcomeReporter(ConfmanClient client, OutcomeCounts counts
     public async Task RunAsync(CancellationToken closing)
     {
         using var limit = new CancellationTokenSource();
-        await using var countdown = closing.Register(() => limit.CancelAfter(s_lastReportLimit));
+        await using var countdown =
+            closing.Register(() => limit.CancelAfter(client.Settings.Timeout / 2));
         do
         {
             Collect();

@@ -73,6 +73,13 @@ class Reporter:
     def track(self, metric: str, context: Context | None, value: object,
               on_error: ErrorListener | None) -> None:
         """Without a context, only rollouts that compare hosts count the outcome."""
+        if self._closed:
+            self._warn(on_error, metric, "the client is closed")
+        else:
+            self._accept(metric, context, value, on_error)
+
+    def _accept(self, metric: str, context: Context | None, value: object,
+                on_error: ErrorListener | None) -> None:
         try:
             is_number = isinstance(value, (int, float, decimal.Decimal, numbers.Real))
             number = float(value) if is_number else math.nan    # type: ignore[arg-type]
@@ -190,7 +197,7 @@ class Reporter:
         with self._lock:
             early, self._early = self._early or [], None
         for outcome in early:
-            self.track(*outcome)
+            self._accept(*outcome)
 
     def close(self) -> None:
         """Waits for the last report, but an outage must not delay an exit for long."""

@@ -17,17 +17,13 @@ static struct span project_of_change(const struct rollout_change *c)
 static bool reaches(const struct rollout_change *c, struct span environment, const struct kv *kv,
                     struct arena *arena)
 {
-    struct span owner, name, chain[ENVIRONMENT_LEVELS_MAX];
-    struct span root = keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG);
-    rollout_parse_key_environment_and_name(c->key, &owner, &name);
-    size_t n = environment_load_current_ancestry(kv, environment, arena, chain);
-    for (size_t i = 0; i < n; i++) {
-        if (span_equal(chain[i], owner))
-            return true;
-        if (kv_get(kv, ARENA_JOIN(arena, root, chain[i], SPAN("/"), name), 0))
-            return false;
-    }
-    return false;
+    struct span owner, levels[ENVIRONMENT_LEVELS_MAX];
+    struct rollout_change change = *c;
+    struct rollout_reader reader = { .levels = levels, .exact = true, .flags = c->flag };
+    reader.n_levels = environment_load_current_ancestry(kv, environment, arena, levels);
+    rollout_parse_key_environment_and_name(c->key, &owner, &reader.text);
+    return rollout_affects_client(&(struct rollout_plan){ .changes = &change, .n_changes = 1 },
+                                  &reader, kv, arena);
 }
 
 static bool always_watches(const struct outcome_metric *m, const struct rollout_plan *p,

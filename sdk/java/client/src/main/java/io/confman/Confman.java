@@ -194,12 +194,15 @@ public final class Confman implements AutoCloseable {
     /**
      * Counts an outcome, such as 1 for a failed checkout and 0 for a good one, for the rollouts
      * that watch the metric. It never waits for a server, and sends only sums. Each error goes to
-     * the error listener once. A closed client counts nothing.
+     * the error listener once.
      *
      * @param context that of the user's evaluations, or null for no user
      */
     public void track(String metric, Map<String, ?> context, double value) {
-        if (!closed) {
+        if (closed) {
+            reporter.outcomes().warn("the metric " + metric
+                    + " was not counted: the client is closed");
+        } else {
             reporter.outcomes().track(metric, context, value);
         }
     }

@@ -9,9 +9,6 @@ import java.util.concurrent.TimeUnit;
 
 /** Sends the counts of outcomes from the first one on, and learns what is watched. */
 final class OutcomeReporter {
-    /** How long the reports may delay {@link #close}. */
-    private static final long LAST_REPORT_MS = 2000;
-
     private final Transport transport;
     private final Options options;
     private final Identity identity;
@@ -110,7 +107,7 @@ final class OutcomeReporter {
             return;
         }
         try {
-            running.join(LAST_REPORT_MS);
+            running.join(Math.max(transport.timeout().toMillis() / 2, 1));
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }

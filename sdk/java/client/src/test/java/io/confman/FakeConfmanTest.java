@@ -47,6 +47,9 @@ class FakeConfmanTest {
         assertEquals(List.of(new FakeConfman.Outcome("failed", Map.of("targetingKey", "ann"), 1),
                 new FakeConfman.Outcome("latency", Map.of(), 12.5)), fake.tracked());
         assertEquals(1, fake.errors().size());
+        confman.close();
+        confman.track("latency", 1);
+        assertTrue(fake.errors().get(1).getMessage().contains("closed"));
     }
 
     @Test
