@@ -111,6 +111,8 @@ class DecisionTest(Case):
                          r"metric +holds +failed .* more")
         self.cli.must("rollout", "next", self.id)
         self.reach("held", 2)
+        self.cli.must("rollout", "abort", self.id)
+        self.assertNotIn("more", str(self.reach("undone", 2, "too early to tell")["outcomes"]))
 
     def test_nothing_holds_before_the_bake_time_is_over(self) -> None:
         self.start(bake_s=3600)

@@ -69,20 +69,33 @@ bool rollout_is_held_by_metric(const struct rollout_state *s)
     return s->phase == ROLLOUT_HELD && span_is(s->gate, rollout_gate_name(ROLLOUT_METRIC));
 }
 
+/* In a pending verdict, advice follows a semicolon. It is of no use once the rollout has ended. */
+static void judge(const struct rollout *r, const struct outcome_tally *outcomes,
+                  const struct outcome_question *q, struct outcome_judgement *out)
+{
+    outcome_judge(outcomes, q, out);
+    if (r->state.phase < ROLLOUT_DONE || out->verdict != OUTCOME_PENDING)
+        return;
+    char *advice = strchr(out->why, ';');
+    if (advice)
+        *advice = 0;
+    out->more = 0;
+}
+
 struct outcome_question rollout_judge_metric(const struct rollout *r, size_t gate,
                                              const struct outcome_tally *outcomes,
                                              struct outcome_judgement *out)
 {
     struct outcome_question now = rollout_outcome_question(&r->plan, gate, r->state.n_waves);
     size_t last = rollout_last_comparing_wave(&r->plan, r->state.n_waves);
-    outcome_judge(outcomes, &now, out);
+    judge(r, outcomes, &now, out);
     if (now.compares != OUTCOME_NOTHING || !last)
         return now;
     /* A wave without a control adds no evidence. But the last outcomes of an earlier wave can be
      * stored after that wave has passed, and harm that they show still counts. */
     struct outcome_question earlier = rollout_outcome_question(&r->plan, gate, last);
     struct outcome_judgement unused = *out;
-    outcome_judge(outcomes, &earlier, out);
+    judge(r, outcomes, &earlier, out);
     if (out->verdict == OUTCOME_BREAKS || r->state.phase >= ROLLOUT_DONE)
         return earlier;
     out->verdict = unused.verdict;

@@ -10,7 +10,10 @@ class SetMetric(Step):
     """Its author removes it at once, so the model need not keep it."""
     project: str
     margin: float = 0.005
-    weight, outdates, previews = 0.5, False, True
+    weight, outdates = 0.5, False
+
+    def has_dry_run(self) -> bool:
+        return self.api == "cli"    # The route has no parameter for it.
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
