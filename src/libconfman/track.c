@@ -68,7 +68,9 @@ static struct cell *find_cell(struct reporter *r, struct watched *w, const struc
     if (!*has_key)
         return NULL;
     uint32_t bucket = flag_murmur3(fval_span(&key), 0) % BUCKETS;
-    struct flag_context c = { .values = context, .alloc = &r->alloc, .scratch = r->scratch };
+    struct flag_context c = {
+        .values = context, .now_ms = loop_wall_now_ms(), .alloc = &r->alloc, .scratch = r->scratch
+    };
     flag_evaluate(w->groups, &c, &result);
     for (int group = 0; group < 2; group++)
         if (span_is(result.variant, group_names[group]))

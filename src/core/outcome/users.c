@@ -147,9 +147,12 @@ void outcome_judge_users(const struct outcome_series *s, const struct outcome_qu
     j->with_new = outcome_figure_of(g[OUTCOME_NEW].all);
     j->control = outcome_figure_of(g[OUTCOME_CONTROL].all);
     if (!j->with_new.count && !j->control.count) {
-        outcome_say(j, OUTCOME_PENDING,
-                    " has no outcomes yet: an application must track it for the users of this "
-                    "wave; `rollout next` widens the wave");
+        outcome_say(
+            j, OUTCOME_PENDING,
+            " has no outcomes yet from users whose variant changes; check that an application "
+            "tracks this name, with a key of this environment and the same context as it evaluates "
+            "the "
+            "flag with; `rollout next` widens the wave");
         return;
     }
     say_figures(m, j);

@@ -78,7 +78,7 @@ static int64_t effective_share(int64_t share, struct span hash, struct arena *ar
 }
 
 struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_waves, struct span hash,
-                                     struct arena *arena)
+                                     struct span altered, struct arena *arena)
 {
     int64_t share = rollout_wave_comparison(p, n_waves).share;
     struct buf b;
@@ -94,6 +94,7 @@ struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_wave
             rollout_write_wave_rule(p, &(struct rollout_wave){ .where = w->where }, &b);
             buf_text(&b, ",\"none\",");
         }
+    buf_format(&b, "{\"!\":[{\"or\":[%.*s]}]},\"none\",", SPAN_ARG(altered));
     buf_text(&b, "{\"fractional\":[{\"cat\":[");
     jdoc_write_text(p->seed, &b);
     buf_format(

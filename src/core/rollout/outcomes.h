@@ -2,6 +2,7 @@
  *
  *   confman/outcome/R/ID   the tally of region R (core/outcome); R is empty without regions */
 #pragma once
+#include "core/flagset/flagset.h"
 #include "core/outcome/outcome.h"
 #include "core/rollout/rollout.h"
 
@@ -17,12 +18,26 @@ struct outcome_tally *rollout_load_other_outcomes(const struct kv *kv, int64_t i
  * rollout_build_percentage_split_flag, for any wave but the last. The flags of a rollout have one
  * control group only if their descriptions are equal. */
 struct span rollout_flag_hash(struct span key, struct span mixed, struct arena *arena);
+
+/* The flags and segments of a client's environment, and which of their keys it may read. */
+struct rollout_flag_access {
+    const struct kv *kv;
+    struct flagset *set;
+    bool (*may_read)(void *context, struct span key);
+    void *context;
+};
+/* Appends a rule that holds for the users whom the old and the new definition in `mixed` give
+ * different variants. Returns false if there is none that the client may see: the flag is random or
+ * too large, or uses a segment or prerequisite that the client may not read. */
+bool rollout_write_altered_rule(const struct rollout_flag_access *access, struct span name,
+                                struct span mixed, struct arena *arena, struct buf *out);
 /* Returns a flag definition, independent of its name, with three variants: "new" for the users whom
  * a percentage of the first n_waves waves selects, "control" for an equal share from the other end
- * of the hash range, and "none" for the rest and for those with the attributes of such a wave. The
- * wave must compare users. `hash` comes from rollout_flag_hash. */
+ * of the hash range, and "none" for the rest and for those with the attributes of such a wave. Both
+ * groups have only users for whom one of the rules in `altered` holds, which are separated by
+ * commas. The wave must compare users. `hash` comes from rollout_flag_hash. */
 struct span rollout_build_watch_flag(const struct rollout_plan *p, size_t n_waves, struct span hash,
-                                     struct arena *arena);
+                                     struct span altered, struct arena *arena);
 
 enum { ROLLOUT_REPORTER_HOSTS = 2 };
 /* Finds the client groups for which a process with these labels reports, and returns their number.

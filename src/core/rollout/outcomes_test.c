@@ -64,7 +64,8 @@ static void check_groups(const char *bucketing, size_t n_waves, int percent)
 {
     struct span mixed = mix(bucketing, n_waves), hash = rollout_flag_hash(KEY, mixed, &arena);
     const struct flag *served = compile("shop.cart", mixed);
-    const struct flag *watch = compile("x", rollout_build_watch_flag(&plan, n_waves, hash, &arena));
+    const struct flag *watch =
+        compile("x", rollout_build_watch_flag(&plan, n_waves, hash, SPAN("true"), &arena));
     int with_new = 0, control = 0, expected = USERS * 9 / 10 * percent / 100;
     for (int i = 0; i < USERS; i++) {
         bool staff = i % 10 == 0;
@@ -103,7 +104,7 @@ TEST(rollout_groups_are_equal_for_a_coarse_hash)
     setup("{\"flags\":true,\"percent\":0.15},{\"flags\":true}");
     struct span hash = rollout_flag_hash(KEY, mix("\"flipt\"", 1), &arena);
     /* Of the hash's values 0, 10, ... 9990, each group has two. */
-    EXPECT(span_contains(rollout_build_watch_flag(&plan, 1, hash, &arena),
+    EXPECT(span_contains(rollout_build_watch_flag(&plan, 1, hash, SPAN("true"), &arena),
                          SPAN("[\"new\",15],[\"none\",9965],[\"control\",20]")));
     arena_close(&arena);
 }

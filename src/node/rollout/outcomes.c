@@ -33,6 +33,7 @@ struct intake {
     struct watch watches[ROLLOUTS_MAX];
     struct buf entries; /* what the report adds to the tallies */
     int64_t accepted;
+    int64_t steps;      /* that are left for sorting events into groups */
     const char *detail; /* of a refusal */
 };
 
@@ -40,32 +41,38 @@ struct intake {
 
 /* ---- the caller's watches ---- */
 
-static bool may_read(struct intake *x, struct span key)
+static bool may_read(void *context, struct span key)
 {
+    struct intake *x = context;
     return call_may_access_list_item(x->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
-/* Returns a flag or config that the caller's environment gets from the rollout, and that the caller
- * may read there; or NULL. */
-static const struct rollout_change *find_received(struct intake *x, const struct rollout *r,
-                                                  bool flag)
+static struct span name_of(const struct rollout_change *c)
+{
+    struct span environment, name;
+    rollout_parse_key_environment_and_name(c->key, &environment, &name);
+    return name;
+}
+
+/* True if the caller's environment gets this flag or config from the rollout. */
+static bool receives(struct intake *x, const struct rollout *r, size_t change, bool flag)
 {
     bool counted = !r->plan.n_environments;
     for (size_t i = 0; i < x->n_levels; i++)
         counted |= rollout_plan_has_environment(&r->plan, x->levels[i]);
-    for (size_t i = 0; i < r->plan.n_changes && counted; i++) {
-        struct rollout_plan one = { .changes = &r->plan.changes[i], .n_changes = 1 };
-        struct rollout_reader reader = {
-            .levels = x->levels, .n_levels = x->n_levels, .exact = true, .flags = flag
-        };
-        struct span environment;
-        rollout_parse_key_environment_and_name(one.changes->key, &environment, &reader.text);
-        if (rollout_affects_client(&one, &reader, x->node->machine.kv, x->arena) &&
-            may_read(x, ARENA_JOIN(x->arena, keys_prefix(flag ? KEYS_FLAG : KEYS_CONFIG),
-                                   x->levels[0], SPAN("/"), reader.text)))
-            return one.changes;
-    }
-    return NULL;
+    struct rollout_plan one = { .changes = &r->plan.changes[change], .n_changes = 1 };
+    struct rollout_reader reader = { .levels = x->levels,
+                                     .n_levels = x->n_levels,
+                                     .text = name_of(one.changes),
+                                     .exact = true,
+                                     .flags = flag };
+    return counted && rollout_affects_client(&one, &reader, x->node->machine.kv, x->arena);
+}
+
+static bool may_read_change(struct intake *x, const struct rollout_change *c)
+{
+    return may_read(x, ARENA_JOIN(x->arena, keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG),
+                                  x->levels[0], SPAN("/"), name_of(c)));
 }
 
 static void write_metric(struct jsonw *w, const struct outcome_metric *m, bool with_limit)
@@ -78,24 +85,44 @@ static void write_metric(struct jsonw *w, const struct outcome_metric *m, bool w
     jsonw_object_end(w);
 }
 
-/* All flags of a rollout that watches metrics hash alike, so any of them serves as `flag`. */
-static void build_watch(struct node *n, const struct rollout *r, const struct rollout_change *flag,
-                        struct watched_rollout *w)
+/* Returns the definition of the flag that sorts the caller's users into groups, or an empty span.
+ * It must cover all flags that the caller gets from the rollout, or their harm would be missed. */
+static struct span define_groups(struct intake *x, const struct rollout_view *view,
+                                 const struct rollout *r)
 {
+    struct rollout_flag_access access = { view->kv, NULL, may_read, x };
+    struct span hash = SPAN_NONE;
     struct keys_buffer key;
+    struct buf rules;
+    bool complete = true;
+    buf_open(&rules, &x->node->alloc);
+    for (size_t i = 0; i < r->plan.n_changes && complete; i++) {
+        const struct rollout_change *c = &r->plan.changes[i];
+        /* Where a flag is switched off locally, both groups get the same value. */
+        if (!receives(x, r, i, true) || rollout_find_local_flag_override(view, c->key))
+            continue;
+        const struct kv_version *mixed =
+            kv_get(view->kv, rollout_build_staged_value_key(r->id, true, c->key, &key), 0);
+        access.set = flagsets_get(config_get_flag_cache(x->node), view->kv, x->levels[0]);
+        buf_text(&rules, rules.len ? "," : "");
+        complete =
+            mixed && may_read_change(x, c) && may_read(x, c->key) &&
+            rollout_write_altered_rule(&access, name_of(c), kv_value(mixed), x->arena, &rules);
+        if (complete && !hash.len) /* All flags of a watched rollout hash alike. */
+            hash = rollout_flag_hash(c->key, kv_value(mixed), x->arena);
+    }
+    struct span altered = arena_take(x->arena, &rules);
+    return complete && hash.len
+               ? rollout_build_watch_flag(&r->plan, r->state.n_waves, hash, altered, x->arena)
+               : SPAN_NONE;
+}
+
+static void compile_groups(struct node *n, struct span definition, struct watched_rollout *w)
+{
     char why[FLAG_WHY_MAX];
     struct buf b;
     arena_reset(&w->arena);
-    w->state_revision = r->state_revision;
-    w->flag = NULL;
-    const struct kv_version *mixed =
-        flag
-            ? kv_get(n->machine.kv, rollout_build_staged_value_key(r->id, true, flag->key, &key), 0)
-            : NULL;
-    if (!mixed)
-        return;
-    struct span hash = rollout_flag_hash(flag->key, kv_value(mixed), &w->arena);
-    w->definition = rollout_build_watch_flag(&r->plan, r->state.n_waves, hash, &w->arena);
+    w->definition = arena_copy(&w->arena, definition);
     if (flag_compile(SPAN("group"), w->definition, NULL, &w->arena, &w->flag, why) != ERR_OK) {
         w->flag = NULL;
         return;
@@ -109,19 +136,22 @@ static bool open_watch(struct intake *x, const struct rollout_view *view, const 
                        struct watch *out)
 {
     enum outcome_comparison kind = rollout_wave_comparison(&r->plan, r->state.n_waves).kind;
-    const struct rollout_change *c =
-        kind == OUTCOME_NOTHING ? NULL : find_received(x, r, kind == OUTCOME_USERS);
     *out = (struct watch){ .rollout = r };
-    /* Where a flag is switched off locally, both groups get the same value. */
-    if (!c || rollout_find_local_flag_override(view, c->key))
-        return false;
-    if (c->flag) {
+    if (kind == OUTCOME_USERS) {
+        struct span definition = define_groups(x, view, r);
+        if (!definition.len)
+            return false;
         struct watched_rollout *w = outcomes_of_rollout(x->node, r->id);
-        if (w->state_revision != r->state_revision)
-            build_watch(x->node, r, c, w);
+        if (!span_equal(w->definition, definition))
+            compile_groups(x->node, definition, w);
         out->shared = w;
         return w->flag != NULL;
     }
+    bool reads = false;
+    for (size_t i = 0; i < r->plan.n_changes && kind != OUTCOME_NOTHING && !reads; i++)
+        reads = receives(x, r, i, false) && may_read_change(x, &r->plan.changes[i]);
+    if (!reads)
+        return false;
     out->n_hosts = rollout_reporter_hosts(r, x->request->call->rest->labels, view->set->region,
                                           x->arena, out->hosts);
     for (size_t i = 0; i < out->n_hosts; i++)
@@ -241,10 +271,14 @@ static enum err take_count(struct intake *x, size_t place)
 }
 
 /* Returns false if the user is in neither group. */
-static bool find_group(const struct watch *w, const struct report_event *event, void *scratch,
-                       enum outcome_group *out)
+static bool find_group(struct intake *x, const struct watch *w, const struct report_event *event,
+                       void *scratch, enum outcome_group *out)
 {
-    struct flag_context context = { .values = event->context, .scratch = scratch };
+    struct flag_context context = { .values = event->context,
+                                    .now_ms = loop_wall_ms(x->node->loop),
+                                    .scratch = scratch,
+                                    .alloc = &x->node->alloc,
+                                    .steps = &x->steps };
     struct flag_result result;
     flag_evaluate(w->shared->flag, &context, &result);
     *out = span_is(result.variant, "new") ? OUTCOME_NEW : OUTCOME_CONTROL;
@@ -265,7 +299,7 @@ static const char *add_event(struct intake *x, const struct watch *w,
         return "the context needs a targetingKey, because a rollout of a flag watches this metric";
     if (!w->n_hosts)
         one.bucket = flag_murmur3(event->targeting_key, 0) % OUTCOME_BUCKETS;
-    if (w->n_hosts || find_group(w, event, scratch, &c.group))
+    if (w->n_hosts || find_group(x, w, event, scratch, &c.group))
         add_cells(x, w, g, w->rollout->state.n_waves, &c);
     return NULL;
 }
@@ -297,6 +331,9 @@ static enum err take_report(struct intake *x)
         e = take_count(x, i);
     for (size_t i = 0; i < report->n_events && e == ERR_OK; i++)
         e = take_event(x, i, scratch);
+    if (e == ERR_OK && x->steps <= 0)
+        return REFUSE(x, ERR_BODY_TOO_LARGE,
+                      "the flags' rules take too long for so many events; send several reports");
     if (e != ERR_OK || !x->entries.len)
         return e;
     if (x->entries.len > PEER_ANSWER_MAX / 2)
@@ -356,7 +393,8 @@ static void run(struct call_request *request)
     struct intake x = { .request = request,
                         .node = call->node,
                         .arena = &call->arena,
-                        .report = call->rest->outcomes };
+                        .report = call->rest->outcomes,
+                        .steps = FLAG_ALL_STEPS_MAX };
     struct project_role selected;
     if (!call_selected_project(call, &selected) && (x.report->n_counts || x.report->n_events)) {
         call_refuse_http(call, ERR_BAD_REQUEST,

@@ -134,8 +134,7 @@ struct watched_rollout {
     struct outcome_tally *tally; /* NULL while it equals the stored record */
     bool in_region;              /* the cluster was a region when it loaded the tally */
     bool showed_harm;            /* at the leader's last step */
-    /* The flag that sorts users into groups, as of this revision of the rollout's state. */
-    int64_t state_revision;
+    /* The flag that sorts users into groups, as it was last compiled for a caller. */
     struct arena arena;
     const struct flag *flag;
     struct span definition, compiled;
