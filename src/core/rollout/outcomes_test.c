@@ -64,7 +64,8 @@ static void check_groups(const char *bucketing, size_t n_waves, int percent)
 {
     struct span mixed = mix(bucketing, n_waves), hash = rollout_flag_hash(KEY, mixed, &arena);
     const struct flag *served = compile("shop.cart", mixed);
-    const struct flag *watch = compile("x", rollout_build_watch_flag(&plan, n_waves, hash, &arena));
+    const struct flag *watch =
+        compile("x", rollout_build_watch_flag(&plan, n_waves, hash, SPAN("true"), &arena));
     int with_new = 0, control = 0, expected = USERS * 9 / 10 * percent / 100;
     for (int i = 0; i < USERS; i++) {
         bool staff = i % 10 == 0;
@@ -103,7 +104,7 @@ TEST(rollout_groups_are_equal_for_a_coarse_hash)
     setup("{\"flags\":true,\"percent\":0.15},{\"flags\":true}");
     struct span hash = rollout_flag_hash(KEY, mix("\"flipt\"", 1), &arena);
     /* Of the hash's values 0, 10, ... 9990, each group has two. */
-    EXPECT(span_contains(rollout_build_watch_flag(&plan, 1, hash, &arena),
+    EXPECT(span_contains(rollout_build_watch_flag(&plan, 1, hash, SPAN("true"), &arena),
                          SPAN("[\"new\",15],[\"none\",9965],[\"control\",20]")));
     arena_close(&arena);
 }
@@ -119,5 +120,26 @@ TEST(rollout_flags_hash_alike_only_with_one_seed)
                           rollout_flag_hash(SPAN("confman/flag/prod/shop.b"), mixed, &arena)) ==
                (i < 2));
     }
+    arena_close(&arena);
+}
+
+TEST(rollout_late_harm_counts_in_a_wave_without_a_control)
+{
+    setup("{\"flags\":true,\"percent\":10},{\"flags\":true}");
+    struct rollout r = { .plan = plan, .state.n_waves = 2 };
+    struct outcome_tally *t = outcome_tally_open(&heap);
+    struct outcome_judgement j;
+    r.plan.gates[r.plan.n_gates++] =
+        (struct rollout_gate){ .kind = ROLLOUT_METRIC,
+                               .metric = { .name = SPAN("failed"), .margin = 0.005 } };
+    for (int failed = 0; failed <= 50; failed += 50) {
+        for (size_t b = 0; b < OUTCOME_BUCKETS; b++) {
+            outcome_add_users(t, 0, 1, OUTCOME_NEW, b, (struct outcome_cell){ 99, failed, failed });
+            outcome_add_users(t, 0, 1, OUTCOME_CONTROL, b, (struct outcome_cell){ 99, 0, 0 });
+        }
+        EXPECT(rollout_judge_metric(&r, 0, t, &j).wave == (failed ? 1 : 2));
+        EXPECT(j.verdict == (failed ? OUTCOME_BREAKS : OUTCOME_UNUSED));
+    }
+    outcome_tally_close(t);
     arena_close(&arena);
 }

@@ -10,7 +10,10 @@ class SetMetric(Step):
     """Its author removes it at once, so the model need not keep it."""
     project: str
     margin: float = 0.005
-    weight, outdates, previews = 0.5, False, True
+    weight, outdates = 0.5, False
+
+    def has_dry_run(self) -> bool:
+        return self.api == "cli"    # The route has no parameter for it.
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
@@ -33,7 +36,8 @@ class SetMetric(Step):
     def accepted(self, world: World, reply: Reply) -> None:
         listed = {p: [m["name"] for m in world.root.get(f"projects/{p}/metrics")["metrics"]]
                   for p in PROJECTS}
-        expect_equal("the metrics", listed, {p: ["failed"] * (p == self.project) for p in PROJECTS})
+        expect_equal("the metrics", listed,
+                     {p: ["errors"] + ["failed"] * (p == self.project) for p in PROJECTS})
         path = f"projects/{self.project}/metrics"
         for who in (who for who in sorted(world.m.users) if who in world.tokens):
             roles = world.m.roles(who)
