@@ -46,7 +46,8 @@ struct cert_list pki_decode_list(struct decoder *d)
 
 #define ISSUER_TEXTS(X)                                                                            \
     X(id)                                                                                          \
-    X(certificate) X(subject) X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key) X(name)
+    X(certificate)                                                                                 \
+    X(subject) X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key) X(name) X(cross_anchor)
 #define ISSUER_TIMES(X) X(from_s) X(until_s) X(cross_until_s)
 
 void pki_put_ca(struct node *n, const struct pki_ca *ca, struct txn *t)
@@ -327,6 +328,7 @@ static void cross_sign(struct pki_job *j, struct setup_task *t)
     if (t->warning)
         return;
     t->made.cross = ARENA_JOIN(&j->arena, cross.certificate, t->old_intermediates);
+    t->made.cross_anchor = t->old_anchor;
     t->made.cross_until_s = t->old_until_s < t->made.until_s ? t->old_until_s : t->made.until_s;
 }
 
@@ -413,6 +415,7 @@ static enum err add_issuer(struct pki_work *w, const struct pki_issuer *made, st
                                 "subject or root, which clients would no longer accept; replace "
                                 "it with a new key");
             out->issuers[0].cross = made->cross.len ? made->cross : i->cross;
+            out->issuers[0].cross_anchor = made->cross.len ? made->cross_anchor : i->cross_anchor;
             out->issuers[0].cross_until_s =
                 made->cross.len ? made->cross_until_s : i->cross_until_s;
         } else if (out->n_issuers == PKI_ISSUERS_MAX) {

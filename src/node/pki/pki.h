@@ -40,6 +40,7 @@ struct pki_issuer {
     struct span intermediates; /* the same without a root */
     struct span anchor;        /* the last certificate of the chain */
     struct span cross;         /* leads to the anchor of the issuer before; may be empty */
+    struct span cross_anchor;  /* that anchor */
     struct span sealed_key;
     int64_t from_s, until_s, cross_until_s;
 };

@@ -180,10 +180,17 @@ bool vault_pki_respond_raw(struct vault_work *w, struct span pem, bool is_crl, c
 
 struct span vault_pki_chain(struct vault_work *w, const struct pki_ca *ca, bool with_root)
 {
-    struct span sent = pki_chain_to_send(ca, vault_now_ms(w) / 1000, &w->node->turn);
-    return with_root ? ARENA_JOIN(&w->node->turn, ca->issuers[0].chain,
-                                  span_from(sent, ca->issuers[0].intermediates.len))
-                     : sent;
+    int64_t now_s = vault_now_ms(w) / 1000;
+    struct span sent = pki_chain_to_send(ca, now_s, &w->node->turn), last = SPAN_NONE;
+    if (!with_root)
+        return sent;
+    /* cert-manager trusts the last certificate, so the chain must not end with a cross one. */
+    for (size_t i = 0; i < ca->n_issuers; i++)
+        if (ca->issuers[i].cross_until_s > now_s)
+            last = ca->issuers[i].cross_anchor;
+    return ARENA_JOIN(&w->node->turn, ca->issuers[0].chain,
+                      span_from(sent, ca->issuers[0].intermediates.len),
+                      span_contains(sent, last) ? SPAN_NONE : last);
 }
 
 const char *vault_pki_issuer_id(struct vault_work *w, struct span id)
