@@ -17,8 +17,8 @@
 
 enum {
     FORMAT = 1,
-    SUFFIX = 17,       /* the slash and the hash */
-    SWEEP_KEYS = 2000, /* examined each second */
+    SUFFIX = 17,                /* the slash and the hash */
+    SIGHTINGS_PER_SWEEP = 2000, /* examined each second */
     SERIES_BYTES = 16 << 10,
     /* A record can arrive after its certificate is seen, so it is looked for this long. */
     RECORD_WAIT_S = 600,
@@ -312,7 +312,7 @@ static void sweep(struct node *n)
     struct sighting s;
     if (!registry_get_catalog_if_ready(n) ||
         kv_page(kv, d->at.len ? buf_all(&d->at) : keys_prefix(KEYS_PKI_SEEN),
-                keys_prefix_end(KEYS_PKI_SEEN), kv_revision(kv), SWEEP_KEYS, t.arena,
+                keys_prefix_end(KEYS_PKI_SEEN), kv_revision(kv), SIGHTINGS_PER_SWEEP, t.arena,
                 &page) != ERR_OK)
         return;
     for (size_t i = 0; i < page.n; i++) {
