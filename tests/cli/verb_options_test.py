@@ -53,8 +53,8 @@ CASES = {
        for option, other in (("issuer", "subject"), ("subject", "issuer"))},
     **{("project " + verb, "with"): (f"project {verb} team config a", "--with friend")
        for verb in ("share", "unshare")},
-    **{("project metric set", kind): ("project metric set team m --margin 0.1", None)
-       for kind in ("rate", "mean", "above")},
+    **{("project metric set", kind): (f"project metric set team m --margin {margin}", None)
+       for kind, margin in dict(rate="1%", mean="1", above="1%").items()},
     ("project metric set", "margin"): ("project metric set team m --rate", "--margin 1%"),
     ("project key add", "public"): ("project key add team --environment child", None),
     ("project key add", "origin"): ("project key add team --environment child --public",

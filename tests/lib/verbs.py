@@ -61,7 +61,7 @@ project create friend --environments child
 config set team/a 1 --environment child
 config set team/b 1 --environment child
 project share team config a --with friend
-project metric set team failed --rate --margin 0.01
+project metric set team failed --rate --margin 1%%
 project key add team --environment child --public --name web --origin https://a.example
 """ % (FLAG % "off")
 # One line for each verb; the longest verb name that a line starts with is its verb. Run in this

@@ -44,9 +44,10 @@ class MetricsTest(ProjectTest):
         self.refused(400, "bad_request", self.owner, "DELETE", self.path)
         for status, words, hint in ((2, "--rate", "--margin 0.5%"), (2, "--margin 1%", "--rate"),
                                     (2, "--mean --margin 5%", "no percentage"),
-                                    (2, "--rate --margin nan", "a fraction"),
+                                    (2, "--rate --margin 0.5", "the % sign"),
+                                    (2, "--mean --margin nan", "a finite number"),
                                     (2, "--above 3ms --margin 1%", "--above takes a number"),
-                                    (1, "--rate --margin 5", "margin must be below 1 (100%)"),
+                                    (1, "--rate --margin 500%", "margin must be below 1 (100%)"),
                                     (0, "--rate --margin 5% --dry-run", "would set the metric")):
             done = self.cli.expect(status, "project", "metric", "set", "failed", *words.split())
             self.assertIn(hint, done.output)
@@ -58,8 +59,8 @@ class MetricsTest(ProjectTest):
         set_metric("failed --rate --margin 0.5% --always-in prod,staging")
         set_metric("failed --rate --margin 0.7%")
         set_metric("basket --mean --margin 2.5 --higher-is-better --always")
-        set_metric("slow --above 300 --margin 0.02 --always")
-        set_metric("slow --above 250 --margin 0.02 --no-always")
+        set_metric("slow --above 300 --margin 2% --always")
+        set_metric("slow --above 250 --margin 2% --no-always")
         self.assertEqual(self.listed()[1], dict(STORED, margin=0.007, always=["prod", "staging"]))
         self.assertEqual(self.cli.must("project", "metric", "list").splitlines(), [
             "basket\tmean\thigher\t2.5\teverywhere", "failed\trate\tlower\t0.7%\tprod staging",
@@ -68,6 +69,23 @@ class MetricsTest(ProjectTest):
         for words in ("project metric remove", "flag set f --rollout --watch"):
             self.assertEqual(self.cli.must("__complete", *words.split(), "").split()[:2],
                              ["basket", "failed"])
+
+    def test_omitted_fields_keep_their_values(self) -> None:
+        def change(words: str, status: int = 0) -> dict[str, Any]:
+            self.cli.expect(status, "project", "metric", "set", "m", *words.split())
+            return self.listed()[0]
+        m = change("--mean --margin 2 --higher-is-better --always")
+        self.assertEqual(change("--mean --margin 5"), m := m | dict(margin=5, better="higher"))
+        self.assertEqual(change("--no-always"), m := m | dict(always=False))
+        self.assertEqual(change("--margin 4%", 2), m)
+        self.assertEqual(change("--rate", 1), m)
+        self.assertEqual(change("--above 3 --margin 1% --lower-is-better"),
+                         m := m | dict(kind="share", limit=3, margin=0.01, better="lower"))
+        self.assertEqual(change("--margin 0.5", 2), m)
+        self.assertEqual(change("--margin 4%"), m := m | dict(margin=0.04))
+        self.assertEqual(change("--above 7"), m | dict(limit=7))
+        self.assertEqual(self.owner.post(self.path, dict(RATE, name="m")), dict(STORED, name="m"))
+        self.refused(400, "bad_request", self.owner, "POST", self.path, dict(name="n", margin=0.1))
 
     def test_the_limits(self) -> None:
         for i in range(50):

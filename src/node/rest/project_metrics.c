@@ -102,11 +102,12 @@ static enum err plan_set(struct metric_call *c, const struct project *p, struct 
     struct jsonw w = { .out = &value };
     if (!old && all.n >= PROJECT_METRICS_MAX)
         return ERR_METRICS_TOO_MANY;
-    if (c->asked->keeps_always) {
-        m->always = old && old->always;
-        m->environments = old ? old->environments : NULL;
-    }
-    enum err e = c->asked->keeps_always ? ERR_OK : check_always(c, p, all, m);
+    const struct kv_version *stored = old ? kv_get(c->node->machine.kv, key, 0) : NULL;
+    c->detail = metric_apply_fields(
+        c->asked, stored ? arena_copy(c->arena, kv_value(stored)) : SPAN(""), c->arena);
+    if (c->detail)
+        return ERR_BAD_REQUEST;
+    enum err e = jdoc_get(c->asked->fields, "always") ? check_always(c, p, all, m) : ERR_OK;
     if (e == ERR_OK && old && old->kind != m->kind)
         e = check_unwatched(c);
     if (e != ERR_OK)

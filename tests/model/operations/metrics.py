@@ -31,7 +31,7 @@ class SetMetric(Step):
 
     def cli(self, c: Caller) -> Reply:
         return c.cli("project", "metric", "set", self.project, "failed", "--rate",
-                     margin=str(self.margin))
+                     margin=f"{100 * self.margin}%")
 
     def accepted(self, world: World, reply: Reply) -> None:
         listed = {p: [m["name"] for m in world.root.get(f"projects/{p}/metrics")["metrics"]]

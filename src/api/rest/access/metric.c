@@ -31,9 +31,42 @@ static enum err parse_body(const struct http_request *http, struct arena *arena,
     enum err e = change_body(arena_copy(arena, http->body), arena, &body, detail);
     if (e != ERR_OK)
         return e;
-    *detail = outcome_metric_parse(body, arena, &r->metric);
-    r->keeps_always = !jdoc_get(body, "always");
+    r->fields = body;
+    r->metric.name = jdoc_get_text(body, "name");
+    *detail = jdoc_is(body, JDOC_OBJECT) ? outcome_check_name(r->metric.name)
+                                         : "a metric is an object with a name, a kind and a margin";
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+static void write_field(const struct jdoc *field, struct buf *out)
+{
+    buf_u8(out, out->len ? ',' : '{');
+    jdoc_write_text(field->name, out);
+    buf_u8(out, ':');
+    jdoc_write(field, out);
+}
+
+const char *metric_apply_fields(struct metric_request *r, struct span stored, struct arena *arena)
+{
+    struct jdoc *old, *merged;
+    struct jdoc_fault fault;
+    struct buf text;
+    if (jdoc_read(stored, arena, &old, &fault) != ERR_OK || old->type != JDOC_OBJECT)
+        return outcome_metric_parse(r->fields, arena, &r->metric);
+    bool same_kind = !jdoc_get(r->fields, "kind") ||
+                     span_equal(jdoc_get_text(r->fields, "kind"), jdoc_get_text(old, "kind"));
+    if (!same_kind && !jdoc_get(r->fields, "margin"))
+        return "a change of the kind needs a new margin";
+    buf_open(&text, arena->alloc);
+    for (uint32_t i = 0; i < r->fields->n; i++)
+        write_field(&r->fields->items[i], &text);
+    for (const struct jdoc *field = old->items; field < old->items + old->n; field++)
+        if (!jdoc_member(r->fields, field->name) && (same_kind || !span_is(field->name, "limit")))
+            write_field(field, &text);
+    buf_u8(&text, '}');
+    return jdoc_read(arena_take(arena, &text), arena, &merged, &fault) == ERR_OK
+               ? outcome_metric_parse(merged, arena, &r->metric)
+               : fault.why;
 }
 
 enum err rest_parse_metric_request(const struct http_request *http, struct arena *arena,

@@ -2,6 +2,7 @@
 #include "cli/cmd/access/project_metric.h"
 #include <math.h>
 #include <stdlib.h>
+#include "base/format.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/table.h"
@@ -16,45 +17,86 @@ const struct cli_option
     opt_metric_margin = { "margin", OPTION_TEXT, "NUMBER",
                           .text = "the harm that matters; 0.5% is a rise from 1% to 1.5%, and a "
                                   "mean's margin is in the unit of its values" },
-    opt_metric_higher = { "higher-is-better", OPTION_FLAG,
-                          .text = "a fall is harm (default: a rise is)" },
+    opt_metric_higher = { "higher-is-better", OPTION_FLAG, .excludes = "lower-is-better",
+                          .text = "a fall is harm" },
+    opt_metric_lower = { "lower-is-better", OPTION_FLAG,
+                         .text = "a rise is harm, as for a new metric" },
     opt_metric_always = { "always", OPTION_FLAG, .excludes = "always-in no-always",
-                          .text = "watch every rollout of the project (default: unchanged)" },
+                          .text = "watch every rollout of the project" },
     opt_metric_always_in = { "always-in", OPTION_TEXT, "ENVIRONMENT,...", .excludes = "no-always",
                              .text = "watch every rollout that reaches these environments" },
     opt_metric_no_always = { "no-always", OPTION_FLAG, .always = true,
                              .text = "watch only the rollouts that name it with --watch" };
 
-/* Writes a number, which may be a percentage if `of_one`. Returns false for anything else. */
-static bool put_number(struct jsonw *w, const char *name, const char *text, bool of_one)
+/* Writes a number. Returns false unless it has a percent sign exactly if `is_percent` is set. */
+static bool put_number(struct jsonw *w, const char *name, const char *text, bool is_percent)
 {
     char *end, digits[32];
     double value = strtod(text, &end);
-    bool is_percent = of_one && strcmp(end, "%") == 0;
     snprintf(digits, sizeof(digits), "%.15g", is_percent ? value / 100 : value);
     jsonw_put_raw(w, name, span_text(digits));
-    return end != text && (!*end || is_percent) && isfinite(value);
+    return end != text && strcmp(end, is_percent ? "%" : "") == 0 && isfinite(value);
+}
+
+static const char *given_kind(const struct options *o)
+{
+    if (option_text(o, "above"))
+        return "share";
+    return option_flag(o, "mean") ? "mean" : option_flag(o, "rate") ? "rate" : NULL;
+}
+
+static int refuse_margin(const char *margin, bool is_mean)
+{
+    return cli_error(EXIT_USAGE, "project metric set: --margin takes %s",
+                     !is_mean ? "percentage points with the % sign, such as 0.5%"
+                     : strchr(margin, '%')
+                         ? "a number in the unit of a mean's values, and no percentage"
+                         : "a finite number in the unit of a mean's values");
+}
+
+/* Leaves *kind as it is if the project has no such metric. */
+static int read_stored_kind(const struct options *o, struct cli_request *r, const char *name,
+                            const char **kind)
+{
+    struct buf path;
+    json_t *answer = NULL, *metric;
+    size_t i;
+    buf_open(&path, &cli_heap);
+    buf_span(&path, buf_all(&r->path));
+    int status = door_read_latest(o, &path, &answer);
+    if (status != EXIT_DONE)
+        return status;
+    json_array_foreach(json_object_get(answer, "metrics"), i,
+                       metric) if (span_is(jsonr_get_text(metric, "name"), name)) *kind =
+        arena_text(r->arena, jsonr_get_text(metric, "kind"));
+    json_decref(answer);
+    return EXIT_DONE;
 }
 
 int cli_write_metric(const struct options *o, struct cli_request *r)
 {
     const char *above = option_text(o, "above"), *margin = option_text(o, "margin");
-    bool is_mean = option_flag(o, "mean");
+    const char *name = o->args[o->n_args - 1];
+    const char *kind = given_kind(o), *stored = NULL;
     struct jsonw w = { .out = &r->body };
-    if (!margin || !(above || is_mean || option_flag(o, "rate")))
-        return cli_error(EXIT_USAGE, "project metric set: give --rate, --mean or --above NUMBER, "
-                                     "and the harm that matters, as in --rate --margin 0.5%%");
+    int status = kind && margin ? EXIT_DONE : read_stored_kind(o, r, name, &stored);
+    if (status != EXIT_DONE)
+        return status;
+    if (!stored && !(kind && margin))
+        return cli_error(EXIT_USAGE,
+                         "project metric set: a new metric needs --rate, --mean or --above NUMBER, "
+                         "and the harm that matters, as in --rate --margin 0.5%%");
+    bool is_mean = strcmp(kind ? kind : stored, "mean") == 0;
     jsonw_object(&w);
-    jsonw_put_string(&w, "name", o->args[o->n_args - 1]);
-    jsonw_put_string(&w, "kind", above ? "share" : is_mean ? "mean" : "rate");
+    jsonw_put_string(&w, "name", name);
+    if (kind)
+        jsonw_put_string(&w, "kind", kind);
     if (above && !put_number(&w, "limit", above, false))
         return cli_error(EXIT_USAGE, "project metric set: --above takes a number, such as 300");
-    if (!put_number(&w, "margin", margin, !is_mean))
-        return cli_error(EXIT_USAGE, "project metric set: --margin takes %s",
-                         is_mean ? "a number in the unit of a mean's values, and no percentage"
-                                 : "a percentage such as 0.5%, or a fraction such as 0.005");
-    if (option_flag(o, "higher-is-better"))
-        jsonw_put_string(&w, "better", "higher");
+    if (margin && !put_number(&w, "margin", margin, !is_mean))
+        return refuse_margin(margin, is_mean);
+    if (option_flag(o, "higher-is-better") || option_flag(o, "lower-is-better"))
+        jsonw_put_string(&w, "better", option_flag(o, "higher-is-better") ? "higher" : "lower");
     if (option_given(o, "always-in")) {
         jsonw_name(&w, "always");
         cli_words(&w, option_text(o, "always-in"));

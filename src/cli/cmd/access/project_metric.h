@@ -3,7 +3,7 @@
 #include "cli/request.h"
 
 extern const struct cli_option opt_metric_rate, opt_metric_mean, opt_metric_above,
-    opt_metric_margin, opt_metric_higher, opt_metric_always, opt_metric_always_in,
+    opt_metric_margin, opt_metric_higher, opt_metric_lower, opt_metric_always, opt_metric_always_in,
     opt_metric_no_always;
 
 int cli_write_metric(const struct options *o, struct cli_request *r);
@@ -15,10 +15,10 @@ void cli_print_metrics(const json_t *answer);
     { "metric set [PROJECT] NAME", VERB_WRITES, .method = "POST",                                  \
       .path = "/v1/projects/$2/metrics", .names = { NAMES_PROJECT, .arg = 2 },                     \
       .prepare = cli_write_metric, .print = cli_print_metric,                                      \
-      .text = "define an outcome that applications report, and that rollouts can watch",           \
+      .text = "define an outcome that rollouts can watch; omitted options keep their values",      \
       .options = { &opt_metric_rate, &opt_metric_mean, &opt_metric_above, &opt_metric_margin,      \
-                   &opt_metric_higher, &opt_metric_always, &opt_metric_always_in,                  \
-                   &opt_metric_no_always },                                                        \
+                   &opt_metric_higher, &opt_metric_lower, &opt_metric_always,                      \
+                   &opt_metric_always_in, &opt_metric_no_always },                                 \
       .would = "set the metric $3 of project $2" },                                                \
     { "metric list [PROJECT]", VERB_READS, .method = "GET", .path = "/v1/projects/$2/metrics",     \
       .names = { NAMES_PROJECT, .arg = 2 }, .print = cli_print_metrics,                            \
