@@ -67,13 +67,20 @@ func (c *Config[T]) Track(metric string, value float64) error {
 
 // keep starts the reporter. It returns false if the first response has arrived meanwhile.
 func (t *tracker) keep(metric string, user FlagContext, value float64) bool {
+	full := false
+	defer func() { // after the unlock, because OnError may track
+		if full {
+			_ = t.warn("over 1,000 outcomes came before the first response; the rest are lost")
+		}
+	}()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.done == nil {
 		t.done = make(chan struct{})
 		go t.run()
 	}
-	if t.list.Load() == nil && len(t.early) < maxEarlyOutcomes {
+	full = t.list.Load() == nil && len(t.early) == maxEarlyOutcomes
+	if t.list.Load() == nil && !full {
 		var copied FlagContext // the application may change its context
 		if user != nil {
 			copied = FlagContext{}

@@ -93,7 +93,7 @@ export interface Config<T> extends Emitter<[current: Readonly<T>, previous: Read
   /** The current snapshot. All of its values belong to one revision. See `strictReads`. */
   readonly current: Readonly<T>;
   /** Like `Flags.track`, but only rollouts of configs count the outcome. */
-  track(metric: string, value: number): void;
+  track(metric: string, value: number | boolean): void;
   /** Ends the subscription. `current` keeps the last snapshot. */
   close(): Promise<void>;
 }
@@ -162,7 +162,7 @@ export interface Flags extends EventEmitter {
    * Counts an outcome for the rollouts that watch this metric. Pass the context of the evaluation.
    * It neither waits nor throws: bad input is an `error` event, once.
    */
-  track(metric: string, context: Context, value: number): void;
+  track(metric: string, context: Context, value: number | boolean): void;
   /** Runs within each evaluation. A listener's first failure is reported; the result stays. */
   on(event: "evaluation", listener: (result: Evaluation, context: Context) => unknown): this;
   /** Runs after flags have changed, and the cache file has been written. */
@@ -296,6 +296,8 @@ export interface Client extends EventEmitter {
    * file, or else evaluations give PROVIDER_NOT_READY until a server answers.
    */
   flags(): Promise<Flags>;
+  /** Like a config's `track`, for a program that gets its configs from `confman run`. */
+  track(metric: string, value: number | boolean): void;
   /** Registers an instance, and sends heartbeats until it or the client is closed. */
   register(
     service: string,

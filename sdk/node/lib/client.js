@@ -112,6 +112,11 @@ class Client extends EventEmitter {
     await this.#store.transact(changes, options.changeLog);
   }
 
+  /** @param {string} metric @param {number | boolean} value */
+  track(metric, value) {
+    this.#reporter.track(metric, undefined, value, (error) => report(error, this));
+  }
+
   async flags() {
     this.#checkOpen();
     if (!this.#flags) {

@@ -111,7 +111,7 @@ class Config extends EventEmitter {
       `stale: no server has been available for more than ${timeoutMs} ms`);
   }
 
-  /** @param {string} metric @param {number} value */
+  /** @param {string} metric @param {number | boolean} value */
   track(metric, value) {
     this.#source.reporter.track(metric, undefined, value, this.#onError);
   }

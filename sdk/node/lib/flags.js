@@ -148,7 +148,7 @@ class Flags extends EventEmitter {
     return this.#finish(result, context, type);
   }
 
-  /** @param {string} metric @param {object} context @param {number} value */
+  /** @param {string} metric @param {object} context @param {number | boolean} value */
   track(metric, context, value) {
     this.#reporter.track(metric, context ?? NO_CONTEXT, value, this.#onError);
   }

@@ -41,6 +41,9 @@ function compileGroups(form) {
   return (context) => set.evaluate(flag, context)?.variant;
 }
 
+const TOO_EARLY =
+  "more than 1,000 came before the server's first response; the rest are not counted";
+
 class Reporter {
   /** @type {Map<string, {isRate: boolean, watches: Watch[]}> | undefined} */
   #metrics;
@@ -68,11 +71,11 @@ class Reporter {
   }
 
   /** Without a context, only rollouts that compare hosts count the outcome.
-   * @param {string} metric @param {object | undefined} context @param {number} value
+   * @param {string} metric @param {object | undefined} context @param {number | boolean} value
    * @param {OnError} onError */
   track(metric, context, value, onError) {
     if (this.#closing.signal.aborted) this.#warn(onError, metric, "the client is closed");
-    else this.#accept(metric, context, value, onError);
+    else this.#accept(metric, context, typeof value === "boolean" ? +value : value, onError);
   }
 
   /** @param {string} metric @param {object | undefined} context @param {number} value
@@ -116,6 +119,7 @@ class Reporter {
    * @param {Outcome} outcome */
   keep(...outcome) {
     if (this.#early && this.#early.length < EARLY_MAX) this.#early.push(outcome);
+    else this.#warn(outcome[3], undefined, TOO_EARLY);
     if (this.#onError) return;
     this.#onError = outcome[3];
     onExit(this.#beforeExit);

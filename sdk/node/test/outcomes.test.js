@@ -51,6 +51,16 @@ test("keys are read as in an evaluation, and early contexts are copied", async (
   assert.match((await warned)[0].message, /closed/);
 });
 
+test("a client tracks booleans, and warns of too many early outcomes", async (t) => {
+  const watches = [{ watch: "w", metrics }];
+  const { client, cells } = await reporting(t, 200, { ...WATCHES, watches });
+  const warned = once(client, "error");
+  for (let i = 0; i < 1002; i++) client.track("load", i % 4 === 0);
+  assert.match((await warned)[0].message, /more than 1,000/);
+  await client.close();
+  assert.deepEqual(cells, [[0, 1000, 250, 250]]);
+});
+
 test("an old server is named", async (t) => {
   const { client } = await reporting(t, 404, { code: "not_found" });
   (await client.flags()).track("load", {}, 1);

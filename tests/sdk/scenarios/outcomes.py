@@ -208,6 +208,7 @@ def outcomes_do_not_hold_up_an_exit_without_a_server(app: Application) -> None:
     driver = app.start(**app.unreachable(CONFMAN_CACHE_FILE=str(app.copy_cache()[1])))
     track(driver, 1100 * [("failed", 1, None)])
     assert driver.finish() == 0, driver.output()
+    assert sum("1,000" in message for message in errors(driver)) == 1, driver.output()
 
 
 @providers.provider_scenario

@@ -118,6 +118,10 @@ internal sealed class OutcomeCounts(ConfmanClient client, Action startReporter)
                 var copy = context?.ToDictionary(field => field.Key, field => CopyOf(field.Value));
                 _early.Add(() => Accept(metric, copy, value));
             }
+            else if (_list is null)
+            {
+                Warn("over 1,000 outcomes came before the first response; the rest are lost");
+            }
             return _list is null;
         }
     }

@@ -132,6 +132,11 @@ class BaseClient:
     def environment(self) -> str:
         return self._session.owner().environment
 
+    def track(self, metric: str, value: float) -> None:
+        """Like `Config.track`, for a program that gets its configs from `confman run`. Bad input
+        is logged, once."""
+        self._session.reporter.track(metric, None, value, None)
+
     def _begin_process(self, instance: str | None) -> None:
         self._instance = instance or f"{socket.gethostname()}-{os.getpid()}-{next(_client_numbers)}"
         self._labels = {"boot_id": secrets.token_hex(4), **self._given_labels}

@@ -97,7 +97,7 @@ class Reporter:
         with self._lock:
             if self._early is None:
                 return False
-            if len(self._early) < _EARLY_MAX:
+            if fits := len(self._early) < _EARLY_MAX:
                 self._early.append((metric, None if context is None else {**context}, value,
                                     on_error))
             if not self._thread and not self._closed:
@@ -110,7 +110,10 @@ class Reporter:
                 if (util := sys.modules.get("multiprocessing.util")) and (
                         util.process.parent_process()):
                     util.Finalize(None, self.close, exitpriority=1)
-            return True
+        if not fits:
+            self._warn(on_error, None, "more than 1,000 came before the server's first response; "
+                       "the rest are not counted")
+        return True
 
     def _count(self, name: str, context: Context | None, value: float,
                on_error: ErrorListener | None) -> None:

@@ -63,6 +63,8 @@ final class Outcomes {
         if (metrics == null && early.size() < EARLY_MAX) {
             Map<String, ?> copy = context == null ? null : copyOf(context);
             early.add(() -> track(metric, copy, value));
+        } else if (metrics == null) {
+            warn("over 1,000 outcomes came before the first response; the rest are lost");
         }
         return metrics == null;
     }
