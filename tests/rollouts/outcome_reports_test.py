@@ -93,15 +93,17 @@ class UsersTest(OutcomeTest):
         bad_counts = [
             (400, "unknown field", dict(count, more=1)), (400, "group", dict(count, group="old")),
             (400, "needs \"group\"", {k: v for k, v in count.items() if k != "group"}),
-            (422, "no metric \"other\"", dict(count, metric="other")),
+            (404, "no metric \"other\"", dict(count, metric="other")),
             (413, "20,000", dict(count, cells=cells(1) * 312)),
             *((400, "/counts/1/cells/0", dict(count, cells=[cell])) for cell in (
                 [64, 1, 0, 0], [0, -1, 0, 0], [0, 1.5, 0, 0], [0, 1, 2, 2], [0, 1, 2, 4], [0, 1, 0],
                 [0, 0, 1, 1], [0, 1, "1", 1], [0, 10**10, 0, 0], [0, 1, 10**350, 1]))]
         bad_events = [
-            (422, "no metric \"other\"", dict(event, metric="other")),
+            (404, "no metric \"other\"", dict(event, metric="other")),
             (400, "0 or 1", dict(event, value=2)), (400, "finite", dict(event, value=None)),
-            (400, "targetingKey", dict(event, context={})), (400, "object", dict(event, context=1))]
+            (400, "targetingKey", dict(event, context={})),
+            (400, "targetingKey", dict(metric="failed", value=1)),
+            (400, "object", dict(event, context=1))]
         for status, why, body in (
                 *((s, why, dict(good, counts=[count, bad])) for s, why, bad in bad_counts),
                 *((s, why, dict(good, events=[event, bad])) for s, why, bad in bad_events),
@@ -136,8 +138,9 @@ class UsersTest(OutcomeTest):
         self.assertEqual(self.shop.rest["staging"].post("outcomes", {})["metrics"],
                          [dict(name="failed", kind="rate")])
         public = self.owner.post("projects/shop/keys", dict(role="public", environment="dev"))
-        self.node.rest.expect(401, "POST", "outcomes", self.app.report(watch, new=cells(9)),
-                              token=public["key"])
+        refusal = self.node.rest.expect(403, "POST", "outcomes",
+                                        self.app.report(watch, new=cells(9)), token=public["key"])
+        self.assertIn("public keys cannot report", refusal.json["detail"])
         self.assertEqual(Reporter(root, "?environment=heir").send(watch, new=cells(1)), 64)
         await_counts(self.owner, rollout, (64, 0))
         self.owner.post(rollout + ":abort", {})
@@ -256,9 +259,8 @@ class HostsTest(OutcomeTest):
         program = """if True:
             import os, signal, confman
             with confman.Client(name="inner") as client:
-                config = client.config("shop/b/", dict)
                 for _ in range(dict(old=500, new=300)[os.environ["A"]]):
-                    config.track("failed", 0)
+                    client.track("failed", 0)
             signal.pause()"""
         self.owner.set_config("shop/a", "old", "dev")
         env = dict(os.environ, CONFMAN_ENDPOINT=self.node.url, CONFMAN_LABELS="tier=x",

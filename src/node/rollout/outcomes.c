@@ -253,7 +253,7 @@ static enum err take_count(struct intake *x, size_t place)
     if (!w)
         return ERR_OK;
     if (!g)
-        return REFUSE(x, ERR_OUTCOME_UNKNOWN, "/counts/%zu: the watch has no metric \"%.*s\"",
+        return REFUSE(x, ERR_METRIC_NOT_FOUND, "/counts/%zu: the watch has no metric \"%.*s\"",
                       place, SPAN_ARG(utf8_truncate(c->metric, OUTCOME_NAME_MAX)));
     if (c->has_group == (w->n_hosts > 0))
         return REFUSE(x, ERR_BAD_REQUEST, "/counts/%zu: %s", place,
@@ -293,15 +293,23 @@ static const char *add_event(struct intake *x, const struct watch *w,
     struct report_cell one = { .bucket = 0 };
     struct report_count c = { .cells = &one, .n_cells = 1 };
     const char *why = g ? outcome_cell_of_value(&g->metric, event->value, &one.cell) : NULL;
-    if (!g || why || (!w->n_hosts && !event->context))
+    if (!g || why || (!w->n_hosts && !event->targeting_key.len))
         return why;
-    if (!w->n_hosts && !event->targeting_key.len)
-        return "the context needs a targetingKey, because a rollout of a flag watches this metric";
     if (!w->n_hosts)
         one.bucket = flag_murmur3(event->targeting_key, 0) % OUTCOME_BUCKETS;
     if (w->n_hosts || find_group(x, w, event, scratch, &c.group))
         add_cells(x, w, g, w->rollout->state.n_waves, &c);
     return NULL;
+}
+
+/* True if only rollouts of flags watch the metric, so that an outcome needs a user. */
+static bool needs_user(const struct intake *x, struct span metric)
+{
+    bool by_users = false, by_hosts = false;
+    for (const struct watch *w = x->watches; w < x->watches + x->n_watches; w++)
+        if (find_gate(w, metric))
+            *(w->n_hosts ? &by_hosts : &by_users) = true;
+    return by_users && !by_hosts;
 }
 
 static enum err take_event(struct intake *x, size_t place, void *scratch)
@@ -311,11 +319,14 @@ static enum err take_event(struct intake *x, size_t place, void *scratch)
     struct outcome_cell unused;
     if (!m)
         return REFUSE(
-            x, ERR_OUTCOME_UNKNOWN,
+            x, ERR_METRIC_NOT_FOUND,
             "/events/%zu: project %.*s has no metric \"%.*s\"; see confman project metric "
             "list",
             place, SPAN_ARG(x->project), SPAN_ARG(utf8_truncate(event->metric, OUTCOME_NAME_MAX)));
     const char *why = outcome_cell_of_value(m, event->value, &unused);
+    if (!why && !event->targeting_key.len && needs_user(x, event->metric))
+        why = "it needs a context with a targetingKey, because a rollout of a flag watches this "
+              "metric";
     for (size_t i = 0; i < x->n_watches && !why; i++)
         why = add_event(x, &x->watches[i], event, scratch);
     return why ? REFUSE(x, ERR_BAD_REQUEST, "/events/%zu: %s", place, why) : ERR_OK;

@@ -3,6 +3,7 @@
 #include "api/rest/flag/usage.h"
 #include "api/rest/rest_int.h"
 #include "base/format.h"
+#include "core/account/public.h"
 
 struct reading {
     struct outcome_report *report;
@@ -140,6 +141,17 @@ static enum err read_report(struct reading *r, const struct jdoc *body)
     return e == ERR_OK ? read_sender(r, body) : e;
 }
 
+/* A public key has no user, so authentication would only call it invalid. */
+static bool has_public_key(const struct http_request *http)
+{
+    struct span token;
+    if (http_header_find(http, "authorization", &token))
+        span_cut(&token, ' '); /* the scheme */
+    else if (!http_header_find(http, "x-api-key", &token))
+        return false;
+    return span_starts(token, SPAN(PUBLIC_TOKEN_PREFIX));
+}
+
 enum err rest_parse_outcomes_request(const struct http_request *http, struct arena *arena,
                                      struct rest_call *c, const char **detail)
 {
@@ -147,6 +159,10 @@ enum err rest_parse_outcomes_request(const struct http_request *http, struct are
     struct jdoc_fault fault = { .why = NULL };
     struct jdoc *body;
     c->outcomes = r.report;
+    if (has_public_key(http))
+        return http_refuse(detail, ERR_PERMISSION_DENIED,
+                           "public keys cannot report outcomes; track them on your servers, with "
+                           "an application's key");
     enum err e = flag_read_report_environment(http, arena, &r.report->environment, detail);
     if (e == ERR_OK)
         e = rest_parse_client_labels(http, arena, c, detail);
