@@ -336,11 +336,17 @@ int cli_confirm_file_overwrite(const struct options *o, const char *path,
 
 int cli_run_or_dry_run_command(const struct options *o, struct arena *arena)
 {
+    const char *watched = cli_watched_metrics(o, arena);
+    const char *way = watched && cli_verb_has_option(o, &opt_rollout) ? cli_change_way(o) : NULL;
+    if (way && strcmp(way, "draft") == 0)
+        return cli_error(EXIT_USAGE,
+                         "a draft takes no --watch; propose it without, and then roll it out: "
+                         "confman draft publish ID --rollout --watch %s",
+                         option_list(o, "watch")->items[0]);
     if (cli_verb_has_option(o, &opt_rollout) && option_flag_if_declared(o, "wait") &&
         !option_flag(o, "rollout"))
         return cli_error(EXIT_USAGE, "--wait waits for a rollout; add --rollout");
-    if (cli_verb_has_option(o, &opt_rollout) && cli_watched_metrics(o, arena) &&
-        !option_flag(o, "rollout"))
+    if (cli_verb_has_option(o, &opt_rollout) && watched && !option_flag(o, "rollout"))
         return cli_error(EXIT_USAGE,
                          "--watch names a metric that watches a rollout; add --rollout");
     bool prompts =

@@ -618,6 +618,14 @@ static int check_undeclared(const struct options *o, const struct typed *t)
                      verb, name, verb);
 }
 
+static const char *explain_exclusion(const char *option, const char *excluded)
+{
+    return space_separated_list_contains("draft add-to", option) && strcmp(excluded, "rollout") == 0
+               ? "; propose the draft first, and then roll it out: confman draft publish ID "
+                 "--rollout [--watch METRIC]"
+               : "";
+}
+
 static int check_exclusions(const struct options *o)
 {
     const struct cli_option *const *all = o->verb->options;
@@ -626,8 +634,8 @@ static int check_exclusions(const struct options *o)
             if (space_separated_list_contains(all[i]->excludes, all[k]->name) &&
                 !is_off(all[i], o->values[i].given.items[0]) &&
                 !is_off(all[k], o->values[k].given.items[0]))
-                return cli_error(EXIT_USAGE, "--%s and --%s exclude each other", all[i]->name,
-                                 all[k]->name);
+                return cli_error(EXIT_USAGE, "--%s and --%s exclude each other%s", all[i]->name,
+                                 all[k]->name, explain_exclusion(all[i]->name, all[k]->name));
     return EXIT_DONE;
 }
 

@@ -61,6 +61,19 @@ static bool write_command(const struct options *o, const char *way, struct buf *
     return hidden;
 }
 
+static void print_draft_rollout(const struct options *o)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "confman draft publish ID --rollout");
+    for (int i = 0; cli_verb_has_option(o, &opt_watch) && i < option_list(o, "watch")->n; i++) {
+        buf_text(&b, " --watch");
+        append_word(&b, span_text(option_list(o, "watch")->items[i]));
+    }
+    cli_error(EXIT_DONE, "once the draft is approved, roll it out: %.*s", SPAN_ARG(buf_all(&b)));
+    buf_close(&b);
+}
+
 bool cli_print_working_command(const struct options *o, const char *way)
 {
     bool rolls = strcmp(way, "rollout") == 0;
@@ -86,6 +99,8 @@ bool cli_print_working_command(const struct options *o, const char *way)
     } else {
         cli_error(EXIT_DONE, "to %s, repeat the command with --%s", aim, way);
     }
+    if (!rolls && option_flag_if_declared(o, "rollout"))
+        print_draft_rollout(o);
     buf_close(&b);
     arena_close(&arena);
     return true;
