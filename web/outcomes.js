@@ -2,7 +2,7 @@
 // over time.
 import { h, svg, clock, plural } from "./dom.js";
 import { card, facts, hint, stated } from "./parts.js";
-import { amount, measureOf, numeric } from "./project_metrics.js";
+import { amount, measureOf, numeric, unitOf } from "./project_metrics.js";
 
 /**
  * @typedef {{count: number, mean: number}} Group
@@ -19,8 +19,8 @@ const TONES = { good: "good", holds: "hold", breaks: "bad" };
 
 /** @type {(o: Outcome, x: number) => string} */
 const signed = (o, x) => (x > 0 ? "+" : x < 0 ? "−" : "") + amount(o, Math.abs(x), "");
-/** @type {(o: Outcome) => string} */
-const unitOf = (o) => (o.kind === "mean" ? "" : " points");
+/** @type {(o: Outcome, x: number) => string} */
+const withUnit = (o, x) => signed(o, x) + unitOf(o, x);
 /** @type {(o: Outcome, e: Estimate) => string} */
 const interval = (o, { low, high }) =>
   low === undefined || high === undefined ? "" : `${signed(o, low)} to ${signed(o, high)}`;
@@ -52,7 +52,7 @@ const describe = (o, points) =>
     .filter((p, i) => p.wave !== points[i + 1]?.wave)
     .map((p) => {
       const range = interval(o, p) && `, with an interval of ${interval(o, p)}`;
-      return `Difference in wave ${p.wave}: ${signed(o, p.difference)}${unitOf(o)}${range}.`;
+      return `Difference in wave ${p.wave}: ${withUnit(o, p.difference)}${range}.`;
     })
     .join(" ");
 
@@ -109,7 +109,7 @@ function chart(o, points, log) {
     h(
       "p",
       { class: "line" },
-      key("difference", `Difference${unitOf(o) && " in percentage points"}`),
+      key("difference", o.kind === "mean" ? "Difference" : "Difference in percentage points"),
       "low" in last && key("band", "Interval"),
       key("margin", "Margin of harm"),
     ),
@@ -127,9 +127,9 @@ function figures(o) {
     group(byHost ? "Changed hosts" : "New value", o.new),
     group(o.new ? "Their past" : "So far", o.past),
     group(byHost ? "Other hosts" : "Control", o.control),
-    o.difference !== undefined && ["Difference", h("b", {}, signed(o, o.difference), unitOf(o))],
+    o.difference !== undefined && ["Difference", h("b", {}, withUnit(o, o.difference))],
     interval(o, o) && [level, interval(o, o)],
-    ["Margin", signed(o, harmfulMargin(o)) + unitOf(o)],
+    ["Margin", withUnit(o, harmfulMargin(o))],
   ]);
 }
 

@@ -35,6 +35,9 @@ export const numeric = (/** @type {any} */ x) => JSON.parse(JSON.stringify(x));
 /** @type {(m: {kind: string}, x: number, percent?: string) => string} */
 export const amount = ({ kind }, x, percent = "%") =>
   kind === "mean" ? DIGITS.format(x) : DIGITS.format(100 * x) + percent;
+/** @type {(m: {kind: string}, x: number) => string} */
+export const unitOf = (m, x) =>
+  m.kind === "mean" ? "" : amount(m, Math.abs(x), "") === "1" ? " point" : " points";
 /** @type {(m: Measure) => string} */
 export const measureOf = ({ kind, limit, better }) =>
   (kind === "share" ? `share above ${limit}` : kind) +
@@ -59,7 +62,10 @@ function editMetric(project, all, old) {
     nameField = field("Name", name, "Applications report under it, such as checkout-failed."),
     limitField = field("Limit", limit),
     marginField = field("Margin", margin, "A wave passes once the harm is known to be smaller.");
+  let shownKind = kind.value;
   function adapt() {
+    if (kind.value !== shownKind) margin.value = ""; // Its unit may be another one now.
+    shownKind = kind.value;
     limitField.hidden = kind.value !== "share";
     marginField.children[0].textContent = scale() > 1 ? "Margin in percentage points" : "Margin";
   }
@@ -116,7 +122,7 @@ export function metricsCard(project) {
   const row = (m) => [
     m.name,
     measureOf(m),
-    amount(m, m.margin, " points"),
+    amount(m, m.margin, unitOf(m, m.margin)),
     m.always === true ? "all rollouts" : m.always ? `all in ${m.always.join(", ")}` : "when chosen",
     [
       rowButton("Edit…", () => edit(m), `Edit ${m.name}`),

@@ -84,6 +84,7 @@ const EVENTS = {
   resumed: "Resumed",
   approved: "Approved",
   skipped: "Skipped ahead",
+  unjudged: "No verdict",
 };
 
 /** @param {Rollout} r */
@@ -167,7 +168,8 @@ const waves = (r) =>
     { class: "card waves", "aria-label": "Waves" },
     r.waves.map((w, i) => {
       const current = i + 1 === r.wave && r.state !== "done";
-      const tone = current ? TONES[r.state] || "idle" : i < r.wave ? "good" : "idle";
+      const unjudged = r.log.some((e) => e.what === "unjudged" && e.wave === i + 1);
+      const tone = current ? TONES[r.state] || "idle" : i < r.wave && !unjudged ? "good" : "idle";
       return h(
         "li",
         { class: tone, "aria-current": current ? "step" : null },
@@ -176,7 +178,9 @@ const waves = (r) =>
         line(
           w.compares === "nothing"
             ? hint("No control group")
-            : h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
+            : unjudged
+              ? hint("No verdict")
+              : h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
           hint(waveTime(r, i + 1)),
         ),
       );

@@ -114,6 +114,23 @@ class DecisionTest(Case):
         self.cli.must("rollout", "abort", self.id)
         self.assertNotIn("more", str(self.reach("undone", 2, "too early to tell")["outcomes"]))
 
+    def test_waves_that_are_skipped_end_without_a_verdict(self) -> None:
+        self.start(waves=[dict(percent=10), dict(percent=50)])
+        self.reach("held", 1, "`rollout next` widens")
+        self.cli.must("rollout", "next", self.id)
+        self.reach("held", 2, "`rollout next` ends the judging")
+        self.cli.must("rollout", "next", self.id)
+        log = self.reach("done", 3, "ended without a verdict")["log"]
+        self.assertEqual([e["wave"] for e in log if e["what"] == "unjudged"], [1, 2])
+
+    def test_the_hints_for_a_reviewed_change_lead_to_the_publication_of_a_draft(self) -> None:
+        self.root.put(self.team.path, dict(review=["prod"]))
+        change = "flag set checkout --percentage 100 -e prod".split()
+        for status, words in ((1, "--rollout --watch failed"), (2, "--draft --watch failed"),
+                              (2, "--draft --rollout --watch failed")):
+            self.assertRegex(self.cli.expect(status, *change, *words.split()).output,
+                             r"draft publish ID --rollout \[?--watch")
+
     def test_nothing_holds_before_the_bake_time_is_over(self) -> None:
         self.start(bake_s=3600)
         self.assertEqual(self.reach("going", 1)["outcomes"][0]["verdict"], "pending")
@@ -208,6 +225,32 @@ class FirstReportTest(Case):
         self.assertEqual([e["what"] for e in self.reach("undone", 1)["log"]],
                          ["started", "wave", "undone"])
 
+    def test_a_canary_is_not_blamed_before_the_other_hosts_can_report(self) -> None:
+        key = self.team.name + "/pool"
+        self.developer.set_config(key, 1, "prod")
+        hosts = [self.team.rest["prod"].using(
+            headers={"x-confman-client": f"web; instance=i{i}; host=h{i}"}) for i in range(2)]
+
+        def report(failed: int, value: int) -> None:
+            for host in hosts:
+                if host.get(f"config/{key}?environment=prod")["value"] == value:
+                    reporter = Reporter(host)
+                    for watch in reporter.watches():
+                        reporter.send(watch, host=[[0, 20000, failed, failed]])
+        report(0, 1)
+        self.start(changes=[dict(key=key, value=2)], waves=[dict(count=1)], bake_s=3600)
+        report(200, 1)
+        self.cli.must("rollout", "next", self.id)
+        wait_until(lambda: self.status()["wave"] == 1, SECONDS, "the first wave")
+        report(4000, 2)
+        wait_until(lambda: "from unchanged hosts: worse" in self.status()["outcomes"][0]["why"],
+                   SECONDS, "the canary's harm is stored")
+        first = self.id
+        self.start()    # Its progress shows that the leader has looked at the rollouts again.
+        self.reach("going", 1)
+        self.id = first
+        self.assertNotEqual(self.status()["state"], "undone")
+
 
 class StartTest(Case):
     def watching(self, environment: str = "prod", **fields: Any) -> list[tuple[str, bool]]:
@@ -231,7 +274,7 @@ class StartTest(Case):
             self.plan(changes=[dict(kind="flag", key="loose", value=ON)])))
         for way in (), ("--draft",):
             words = "flag set checkout --percentage 100 -e prod --watch failed".split()
-            self.assertIn("add --rollout", self.cli.expect(2, *words, *way).output)
+            self.assertIn(" --rollout", self.cli.expect(2, *words, *way).output)
         self.refused(400, "bad_request", self.developer, "POST",
                      "txn?environment=prod&watch=failed", dict(changes=self.plan()["changes"]))
         self.assertEqual(self.developer.get("rollouts")["items"], [])

@@ -127,6 +127,7 @@ module.exports = {
     await ask("developer", "POST", `rollouts/${id}:next`, {});
     await repeat(id, traffic(0.03, 1), (r) => r.state === "undone");
     await page.see("Rolled back in wave 2");
+    await page.locator(".waves li.idle", { hasText: "No verdict" }).waitFor();
     const final = outcome(await ask("viewer", "GET", `rollouts/${id}`));
     await card.getByText(final.why).waitFor();
     const counted = `in ${final.control.count.toLocaleString("en")} outcomes`;

@@ -171,7 +171,7 @@ static void say_figures(const struct outcome_metric *m, const struct comparison 
                     outcome_say_level(m, j->control.mean).text,
                     outcome_say_count(j->control.count).text);
     else
-        outcome_say(j, OUTCOME_PENDING, ", with no other hosts to compare");
+        outcome_say(j, OUTCOME_PENDING, ", with no outcomes from unchanged hosts");
 }
 
 /* The past cannot grow any more, so a wave need not prove more than the past can show. */
@@ -216,8 +216,9 @@ void outcome_judge_hosts(const struct outcome_series *s, const struct outcome_qu
         roles |= role_of(&c, r);
     if (!(roles & CHANGED)) {
         outcome_say(j, OUTCOME_PENDING,
-                    " has no outcomes from the changed hosts in this wave: an application on them "
-                    "must track it; `rollout next` widens the wave");
+                    " has no outcomes from the changed hosts in this wave; check that an "
+                    "application on them tracks this name, with a key of this environment; "
+                    "`rollout next` widens the wave");
         return;
     }
     /* Without other hosts, the previous wave is the latest sign of a general change. */
@@ -259,7 +260,8 @@ void outcome_judge_past(const struct outcome_series *s, const struct outcome_que
     double n = (double)p.all.count, precision = m->margin / PAST_PRECISION;
     if (!p.all.count) {
         outcome_say(j, OUTCOME_PENDING,
-                    " has no outcomes yet: the applications that read these configs must track it");
+                    " has no outcomes yet; check that the applications that read these configs "
+                    "track this name, with a key of this environment");
         return;
     }
     j->past = outcome_figure_of(p.all);

@@ -223,7 +223,7 @@ TEST(outcome_hosts_are_compared_with_their_past_and_the_others)
     EXPECT(says(OUTCOME_HOSTS, 2, OUTCOME_GOOD, "and from 1.0% to 3.0% on the others (250,000)"));
     add_hosts(3, 0, 1, true, 900);
     add_hosts(3, 1, 10, true, 300);
-    EXPECT(says(OUTCOME_HOSTS, 3, OUTCOME_GOOD, "with no other hosts to compare"));
+    EXPECT(says(OUTCOME_HOSTS, 3, OUTCOME_GOOD, "with no outcomes from unchanged hosts"));
     add_hosts(3, 0, 10, true, 3000);
     EXPECT(says(OUTCOME_HOSTS, 3, OUTCOME_HOLDS, "the cause may be elsewhere"));
     add_hosts(3, 5, 10, true, 9000);

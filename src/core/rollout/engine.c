@@ -18,6 +18,7 @@ struct step_context {
     struct arena *arena;
     struct rollout_state *s; /* the next state, being built */
     const struct rollout_counts *k;
+    uint32_t unconfirmed; /* bit i: gate i shows harm, but the unchanged hosts may yet explain it */
 };
 
 static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
@@ -124,7 +125,7 @@ static const char *rollback_reason(const struct step_context *x, struct span *ga
     if (x->r->overtaken.len)
         return overtaken_reason(x->r, x->arena);
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++)
-        if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
+        if (x->m->gates[i].verdict == ROLLOUT_BREAKS && !(x->unconfirmed >> i & 1)) {
             *gate = span_text(rollout_gate_name(kind_at(x->r, i)));
             return gate_reason(x, i);
         }
@@ -154,6 +155,8 @@ static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, b
 {
     enum rollout_verdict v = x->m->gates[i].verdict;
     enum rollout_gate_kind kind = kind_at(x->r, i);
+    if (x->unconfirmed >> i & 1)
+        return ROLLOUT_PENDING;
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
     if (kind == ROLLOUT_METRIC && (v == ROLLOUT_PENDING || v == ROLLOUT_HOLDS))
@@ -464,10 +467,27 @@ static void begin_baking(struct rollout_leader_state *m, int64_t now_ms)
         m->baking_ms = now_ms;
 }
 
+/* Logs that an operator ends the wave before a metric has a verdict. */
+static void log_missing_verdict(struct step_context *x)
+{
+    for (size_t i = 0; i < x->r->plan.n_gates; i++) {
+        const struct rollout_gate *g = &x->r->plan.gates[i];
+        enum rollout_verdict v = x->m->gates[ROLLOUT_BUILTIN_GATES + i].verdict;
+        if (g->kind == ROLLOUT_METRIC && (v == ROLLOUT_PENDING || v == ROLLOUT_HOLDS)) {
+            enter_phase(x, ROLLOUT_GOING, "unjudged",
+                        arena_format(x->arena, "wave %zu ended without a verdict on %.*s",
+                                     x->s->n_waves, SPAN_ARG(g->text)));
+            return;
+        }
+    }
+}
+
 static bool advance_after_bake(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     const struct rollout_state *s = x->s;
+    if (s->skip && s->n_waves && !s->final_goal)
+        log_missing_verdict(x);
     if (s->n_waves == p->n_waves && !s->final_goal)
         return enter_phase(x, ROLLOUT_DONE, "done", "");
     if (!s->skip && !rollout_time_is_within_allowed_hours(p->hours, x->f->wall_ms))
@@ -497,13 +517,27 @@ static bool advance(struct step_context *x)
     return baked ? advance_after_bake(x) : continue_rollout(x);
 }
 
-static void judge_metrics(const struct step_context *x)
+/* True while the first outcomes of unchanged hosts may still be on their way. Without them, a
+ * general outage looks like harm. */
+static bool awaits_unchanged_hosts(const struct step_context *x)
+{
+    bool exist = x->k->units > x->k->in;
+    for (size_t i = 0; i < x->f->n_regions; i++)
+        exist |= x->f->regions[i].tally.units > x->f->regions[i].tally.in;
+    return exist &&
+           x->f->now_ms - x->m->seen_ms < FIRST_OUTCOMES_INTERVALS * x->f->outcome_interval_ms;
+}
+
+static void judge_metrics(struct step_context *x)
 {
     for (size_t i = 0; i < x->r->plan.n_gates; i++) {
         struct outcome_judgement j;
         if (x->r->plan.gates[i].kind != ROLLOUT_METRIC)
             continue;
-        rollout_judge_metric(x->r, i, x->f->outcomes, &j);
+        bool by_hosts = rollout_judge_metric(x->r, i, x->f->outcomes, &j).compares == OUTCOME_HOSTS;
+        if (j.verdict == OUTCOME_BREAKS && by_hosts && !j.control.count &&
+            awaits_unchanged_hosts(x))
+            x->unconfirmed |= 1U << (ROLLOUT_BUILTIN_GATES + i);
         x->m->gates[ROLLOUT_BUILTIN_GATES + i] = rollout_metric_gate_result(&j);
     }
 }
@@ -518,7 +552,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     bool changed = rollout_update_tracked_processes(
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
-    struct step_context x = { r, leader, inputs, arena, next, &k };
+    struct step_context x = { r, leader, inputs, arena, next, &k, 0 };
     if (rollout_wave_lacks_canary(&r->plan, next, inputs->census, arena))
         k.intact = 0; /* The units of one application do not vouch for another. */
     rollout_evaluate_local_gates(r, next, leader, inputs, &k);

@@ -84,6 +84,21 @@ TEST(rollout_labels_and_their_hash)
     EXPECT(!labels(many).len);
 }
 
+TEST(rollout_next_outlasts_a_pause)
+{
+    const enum rollout_verb verbs[] = { ROLLOUT_NEXT, ROLLOUT_PAUSE, ROLLOUT_RESUME };
+    setup("\"bake_s\":3600," HALF, 4);
+    step(1);
+    for (size_t i = 0; i < 3; i++) {
+        struct rollout_state next;
+        EXPECT(!rollout_apply_command(&r, verbs[i], (struct rollout_event){ .at_ms = 1 }, &next));
+        r.state = next;
+        if (verbs[i] != ROLLOUT_NEXT)
+            step(1);
+        EXPECT(r.state.n_waves == (verbs[i] == ROLLOUT_RESUME ? 2 : 1));
+    }
+}
+
 TEST(rollout_percentages_are_counted)
 {
     for (int units = 1; units < 60; units++) {

@@ -204,7 +204,6 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
                                            : "it is rolled back already";
     switch (verb) {
     case ROLLOUT_PAUSE:
-        next->skip = false;
         rollout_enter_phase(next, ROLLOUT_PAUSED, event);
         return paused ? "it is paused already" : NULL;
     case ROLLOUT_RESUME:

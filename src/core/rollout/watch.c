@@ -1,4 +1,5 @@
 /* Says what the metric gates of a rollout compare, and turns their judgements into gate results. */
+#include <stdio.h>
 #include "core/rollout/rollout_int.h"
 
 _Static_assert((int)ROLLOUT_GATES_MAX <= (int)OUTCOME_METRICS_MAX, "a gate's place is its index");
@@ -69,17 +70,27 @@ bool rollout_is_held_by_metric(const struct rollout_state *s)
     return s->phase == ROLLOUT_HELD && span_is(s->gate, rollout_gate_name(ROLLOUT_METRIC));
 }
 
-/* In a pending verdict, advice follows a semicolon. It is of no use once the rollout has ended. */
+static void rewrite_end(struct outcome_judgement *j, char *from, const char *text)
+{
+    snprintf(from, (size_t)(j->why + sizeof(j->why) - from), "%s", text);
+}
+
+/* Without a verdict, advice follows a semicolon. The judges do not know the plan or the state, so
+ * this replaces advice that does not fit them. */
 static void judge(const struct rollout *r, const struct outcome_tally *outcomes,
                   const struct outcome_question *q, struct outcome_judgement *out)
 {
     outcome_judge(outcomes, q, out);
-    if (r->state.phase < ROLLOUT_DONE || out->verdict != OUTCOME_PENDING)
+    if (out->verdict != OUTCOME_PENDING && out->verdict != OUTCOME_HOLDS)
         return;
-    char *advice = strchr(out->why, ';');
-    if (advice)
-        *advice = 0;
-    out->more = 0;
+    char *widens = strstr(out->why, "`rollout next` widens");
+    if (r->state.phase >= ROLLOUT_DONE) {
+        rewrite_end(out, out->why + strcspn(out->why, ";"),
+                    "; the rollout ended without a verdict");
+        out->more = 0;
+    } else if (widens && q->wave == rollout_last_comparing_wave(&r->plan, r->plan.n_waves)) {
+        rewrite_end(out, widens, "`rollout next` ends the judging, because no later wave compares");
+    }
 }
 
 struct outcome_question rollout_judge_metric(const struct rollout *r, size_t gate,
@@ -98,9 +109,10 @@ struct outcome_question rollout_judge_metric(const struct rollout *r, size_t gat
     judge(r, outcomes, &earlier, out);
     if (out->verdict == OUTCOME_BREAKS || r->state.phase >= ROLLOUT_DONE)
         return earlier;
+    snprintf(out->why, sizeof(out->why), "%.300s%s", unused.why,
+             out->verdict == OUTCOME_GOOD ? "" : "; the earlier waves ended without a verdict");
     out->verdict = unused.verdict;
     out->more = 0;
-    memcpy(out->why, unused.why, sizeof(out->why));
     return now;
 }
 
