@@ -183,9 +183,11 @@ class DecisionTest(Case):
 
         def report_until(done: Any) -> None:
             def once() -> Any:
-                for value, reporter in zip(read(), reporters, strict=True):
+                # The watches come first, so that none of a new wave gets an old value's outcomes.
+                watches = [reporter.watches() for reporter in reporters]
+                for value, reporter, own in zip(read(), reporters, watches, strict=True):
                     failed = 200 if value == 2 else 20
-                    for watch in reporter.watches():
+                    for watch in own:
                         reporter.send(watch, host=[[0, 2000, failed, failed]])
                 return done(self.status())
             wait_until(once, SECONDS, "a verdict")
