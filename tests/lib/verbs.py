@@ -63,7 +63,7 @@ project create friend --environments child
 config set team/a 1 --environment child
 config set team/b 1 --environment child
 project share team config a --with friend
-project metric set team failed --rate --margin 0.01
+project metric set team failed --rate --margin 1%%
 pki create internal
 pki allow internal --project team -e child --names *.team.test
 pki create spare
