@@ -271,7 +271,7 @@ static enum err send_pem(struct pki_call *c)
         return e;
     c->answer.status = 200;
     c->answer.body = arena_concat_spans(c->arena, parts.items, parts.n);
-    http_answer_add_header(&c->answer, "content-type", SPAN("application/x-pem-file"));
+    http_answer_add_header(&c->answer, "content-type", SPAN("text/plain"));
     return call_reserve_response_memory(c->request.call, c->answer.body.len);
 }
 
