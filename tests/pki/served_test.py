@@ -226,9 +226,7 @@ class ServedTest(Case):
         self.addCleanup(agent.close)
         token = self.root.login("root")
         agent.args += ["--token-file", agent.write("token", token)]
-        try:
-            agent.start()
-        except AssertionError: print(agent.log()); raise
+        agent.start()
 
         def register(**check: Any) -> None:
             agent.must("PUT", "agent/service/register", dict(
