@@ -67,6 +67,11 @@ class AcmeTest(ProjectTest):
     def revision(self) -> str:
         return self.root.post("/v3/kv/range", dict(key="AA=="))["header"]["revision"]
 
+    def test_each_account_is_a_holder_of_its_own(self) -> None:
+        for client in self.client, self.client, self.register(self.binding):
+            client.obtain(HOST)
+        self.assertEqual(len({c["instance"] for c in self.records()}), 2)
+
     def test_an_order_leads_to_one_certificate(self) -> None:
         self.allow(wildcards=True, ips=["10.0.0.0/8"])
         end = datetime.datetime.utcnow().replace(microsecond=0) + datetime.timedelta(hours=2)

@@ -98,6 +98,14 @@ class IssueTest(Case):
                          [[self.host], "shop", "prod", "web", "web-1"])
         self.assertIn("shop--", record["user"])
 
+    def test_the_ca_that_permits_the_names_says_why_it_refuses(self) -> None:
+        for other in "a-" + self.name, "z-" + self.name:
+            self.root.put("pki/" + other, {})
+            self.addCleanup(self.root.delete, "pki/" + other)
+            self.allow(other, names=["other.example.com"])
+        body = dict(csr=self.openssl.request(self.host)[0], ttl_s=900 * DAY_S)
+        self.assertIn("lifetime", self.app.expect(422, "POST", "certificates", body).text)
+
     def test_what_the_grant_does_not_permit_is_refused(self) -> None:
         self.allow(ips=["10.0.0.0/8"], max_ttl_s=10 * DAY_S)
         self.allow(environment="dev", names=["dev.example.com"])

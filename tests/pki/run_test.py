@@ -8,6 +8,7 @@ import sys
 from typing import Any
 
 from lib.certificate_runs import SECONDS, RunCase, handshake
+from lib.clock import fake_clock
 from lib.node import free_port
 from lib.pki import Openssl
 
@@ -83,6 +84,18 @@ class RenewalTest(Case):
         self.assertEqual(
             handshake(self.port, self.host, ssl.create_default_context(cadata=new_root)), second)
 
+    def test_it_renews_with_a_wrong_clock_and_after_that_is_set_back(self) -> None:
+        def renewals() -> int:
+            return self.log.read_text().count(" expires ")
+
+        with fake_clock(self.folder) as set_clock:
+            set_clock(-1)
+            self.start("--certificate-ttl", "2", "--on-change", "none", "--", "sleep", "600")
+        self.until(lambda: renewals() >= 2, "a renewal")
+        set_clock(-2)
+        before = renewals()
+        self.until(lambda: renewals() >= before + 2, "further renewals")
+
 
 class BrokenReloadTest(Case):
     def test_it_is_named_until_the_reload_works_again(self) -> None:
@@ -127,6 +140,8 @@ class BrokenReloadTest(Case):
 
 
 class StartTest(Case):
+    args = ("--vault-listen", "127.0.0.1:%d" % free_port())
+
     def test_a_certificate_is_kept_for_the_same_options(self) -> None:
         for _ in range(3):
             self.cli.expect(7, *self.words("--", "sh", "-c", "exit 7"))
@@ -143,6 +158,17 @@ class StartTest(Case):
         self.assertEqual({p.name: p.stat().st_mode & 0o777 for p in self.dir.glob("*.pem")},
                          {"key.pem": 0o640, "both.pem": 0o600, "cert.pem": 0o644,
                           "trust.pem": 0o644})
+
+    def test_a_ca_with_a_slash_in_its_name(self) -> None:
+        vault = self.node.vault_api.using(token=self.root.login("root"))
+        vault.post("sys/remount", {"from": self.name, "to": "team/" + self.name})
+        self.addCleanup(vault.ask, "DELETE", "sys/mounts/team/" + self.name)
+        for _ in range(2):
+            self.cli.must(*self.words("--once"))
+        self.name = "team/" + self.name
+        self.assertEqual(len(self.records()), 1)
+        self.assertIn("slash",
+                      self.cli.expect(1, "certificate", "acme", "--ca", self.name).stderr)
 
     def test_it_starts_when_no_server_answers(self) -> None:
         trust, nobody = self.trust(), "127.0.0.1:%d" % free_port()

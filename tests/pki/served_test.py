@@ -162,11 +162,12 @@ class ServedTest(Case):
         wait_until(lambda: any(e["action"] == "gone" for e in hook.events()), SECONDS, "its end")
 
     def test_the_list_shows_who_still_serves_a_renewed_or_revoked_certificate(self) -> None:
-        old = self.issue()
+        holder = self.app.using(headers={"X-Confman-Client": "web; instance=web-1"})
+        old = self.issue(holder)
         instance = self.register(self.serve(old))
         self.await_shown(old["serial"])
         self.assertEqual([(c["state"], c["outdated"]) for c in self.served()], [("current", False)])
-        wait_until(lambda: self.issue()["issued_at"] > old["issued_at"], SECONDS, "a later one")
+        wait_until(lambda: self.issue(holder)["issued_at"] > old["issued_at"], SECONDS, "another")
         (listed,) = self.served()
         self.assertEqual((listed["ca"], listed["state"], listed["outdated"]),
                          (self.name, "renewed", True))
@@ -176,6 +177,25 @@ class ServedTest(Case):
         self.assertEqual((self.served()[0]["state"], self.shown()[0]["state"]), ("revoked",) * 2)
         self.assertEqual(self.findings(),
                          [f"The instance {instance} serves a certificate that is revoked"])
+
+    def test_replicas_without_an_instance_do_not_outdate_each_other(self) -> None:
+        old = self.issue()
+        self.register(self.serve(old))
+        self.await_shown(old["serial"])
+        wait_until(lambda: self.issue()["issued_at"] > old["issued_at"], SECONDS, "another")
+        self.assertEqual([(c["state"], c["outdated"]) for c in self.served()], [("current", False)])
+
+    def test_a_project_has_one_share_of_the_findings(self) -> None:
+        body = dict(certificate=self.foreign("0e", 100, -1)["certificate"])
+        for i in range(6):
+            instance = self.app.post("register", dict(service="shop", port=1 + i))["instance_id"]
+            self.addCleanup(self.app.ask, "POST", "deregister", dict(instance_id=instance))
+            self.app.expect(204, "PUT", "certificates/served", dict(body, instance_id=instance))
+            process = self.app.using(headers={"X-Confman-Client": "web; instance=p%d" % i})
+            path = "certificates/served?environment=prod"
+            process.expect(204, "PUT", path, body)
+            self.addCleanup(process.ask, "PUT", path, dict(certificate=""))
+        self.assertEqual(len(self.findings()), 10)
 
     def test_a_process_reports_what_it_serves(self) -> None:
         issued = self.issue()
@@ -205,6 +225,10 @@ class ServedTest(Case):
             report(403, "a", "", client)
         report(400, "a", issued["certificate"][:200])
         report(400, "a", issued["certificate"], ttl_s=4)
+        # Each invented environment would have a limit of its own.
+        self.app.using(headers={"X-Confman-Client": "web; instance=a"}).expect(
+            400, "PUT", "certificates/served?environment=prod/1",
+            dict(certificate=issued["certificate"]))
         for who in "abc":
             report(204, who, "")
         self.assertEqual(self.served(), [])

@@ -8,6 +8,7 @@ import hvac
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
+from lib.http_client import b64
 from lib.node import free_port
 from lib.pki import Openssl
 from lib.projects import ProjectTest, Team
@@ -20,7 +21,7 @@ ROLE = dict(allowed_domains="example.com", allow_subdomains=True, key_type="ec",
 class VaultPkiTest(ProjectTest):
     """Each test has a mount of its own with a root, the role "web" and an operator's token."""
     is_audited = True
-    args = ("--vault-listen", "127.0.0.1:%d" % PORT)
+    args = ("--vault-listen", "127.0.0.1:%d" % PORT, "--answer-bytes-max", "70000")
     count = 0
 
     def setUp(self) -> None:
@@ -77,6 +78,7 @@ class VaultPkiTest(ProjectTest):
         self.assertEqual(leaf.public_key().public_numbers(), key.public_key().public_numbers())
         self.assertEqual(int(der["serial_number"].replace(":", ""), 16), leaf.serial_number)
         self.assertEqual(self.raw("ca"), base64.b64decode(der["issuing_ca"]))
+        self.assertEqual(self.raw("cert/%s/raw" % self.made["serial_number"]), self.raw("ca"))
         self.assertEqual(self.raw("issuer/first/der"), self.raw("ca"))
         self.assertEqual(x509.load_der_x509_crl(self.raw("crl")).issuer, leaf.issuer)
         bundle = self.write("issue/web", common_name="a.example.com", format="pem_bundle")
@@ -96,6 +98,34 @@ class VaultPkiTest(ProjectTest):
             loaded: Any = serialization.load_pem_private_key(pem.encode(), None)
             self.assertNotIn(loaded.private_numbers().private_value.to_bytes(32, "big"), kept)
             self.assertNotIn(pem.splitlines()[1].encode(), kept)
+
+    def test_a_key_that_the_caller_knows_is_not_cross_signed(self) -> None:
+        def replace(kind: str) -> Any:
+            outside = self.openssl.root(kind, days=10)
+            if kind == "imported":
+                return self.write("config/ca", pem_bundle="".join(outside))
+            made = self.write("intermediate/generate/" + kind, common_name=kind, key_type="ec")
+            return self.write("intermediate/set-signed",
+                              certificate=self.openssl.sign(made["csr"], outside, is_ca=True))
+
+        for kind in "internal", "exported", "imported":
+            old = self.raw("ca/pem").decode()
+            replace(kind)
+            issued = self.write("issue/web", common_name="a.example.com")
+            verdicts = [self.openssl.run(
+                "verify", "-partial_chain", "-CAfile", self.openssl.file(old), "-untrusted",
+                self.openssl.file(link), text=issued["certificate"], check=False)
+                for link in issued["ca_chain"]]
+            self.assertEqual(any(": OK" in v for v in verdicts), kind == "internal", verdicts)
+
+    def test_a_crl_counts_against_the_memory_for_responses(self) -> None:
+        value = b64("99999999999000 1000 " + self.made["issuer_id"].replace("-", ""))
+        for batch in range(16):
+            self.root.post("/v3/kv/txn", dict(success=[dict(request_put=dict(value=value, key=b64(
+                "confman/pki/revoked/%s/web/%032x" % (self.ca, 2**126 + 100 * batch + i))))
+                for i in range(100)]))
+        for path in "crl/pem", "cert/crl", "issuer/default/crl":
+            self.node.vault_api.expect(413, "GET", "%s/%s" % (self.ca, path))
 
     def test_policies_decide(self) -> None:
         app = self.token(self.ca + "/issue/web", "update", denied_parameters=dict(ttl=[]))

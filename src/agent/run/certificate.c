@@ -9,6 +9,7 @@
 #include "base/backoff.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "base/time.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/output.h"
@@ -24,6 +25,7 @@ struct visit {
     struct alloc heap;
     struct arena arena;
     bool checks, renews, is_revoked, is_done;
+    int64_t begun_ms;
     struct span sighting, key, issued;
     struct confman_error error, report_error;
 };
@@ -58,12 +60,15 @@ static bool is_outdated(struct visit *v)
 {
     const struct certificate *c = v->c;
     struct confman_error e = { .http = 0 };
+    struct buf b;
+    buf_open(&b, &v->heap);
+    path_add(&b, c->ca, "");
+    const char *ca = arena_take_text(&v->arena, &b); /* Vault's mounts can have slashes. */
     struct span trust =
-        ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/trust", c->ca), SPAN_NONE, &e);
+        ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/trust", ca), SPAN_NONE, &e);
     if (!trust.len)
         return e.code == CONFMAN_NOT_FOUND;
-    struct span crls =
-        ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/crl", c->ca), SPAN_NONE, &e);
+    struct span crls = ask(v, "GET", arena_format(&v->arena, "/v1/pki/%s/crl", ca), SPAN_NONE, &e);
     v->is_revoked = x509_crls_list(crls, span_text(c->serial), &v->arena);
     return v->is_revoked || !span_equal(trust, buf_all(&c->trust));
 }
@@ -98,6 +103,7 @@ static struct visit *open_visit(struct certificate *c)
     int64_t now_ms = loop_wall_now_ms();
     *v = (struct visit){ .job = { .run = run_visit, .done = on_visit_done },
                          .c = c,
+                         .begun_ms = now_ms,
                          .renews = now_ms >= c->renew_ms,
                          .checks = c->serial[0] && now_ms >= c->check_ms && !c->retry_gap_ms };
     alloc_heap(&v->heap);
@@ -130,27 +136,37 @@ static struct span read_file(const struct certificate *c, const char *name, stru
     return arena_take(arena, &b);
 }
 
+/* After the clock was set back, the certificate's age is unknown, so it is renewed. */
+static void follow_clock(struct certificate *c)
+{
+    int64_t now_ms = loop_wall_now_ms();
+    if (now_ms >= c->issued_ms - certificate_check_gap_ms(c))
+        return;
+    c->until_ms -= c->issued_ms - now_ms;
+    c->issued_ms = c->renew_ms = c->check_ms = now_ms;
+}
+
 /* Takes up the certificate in the files, if it is whole and was issued for these options. */
 static void load(struct certificate *c, struct arena *arena)
 {
     struct span note = read_file(c, ".current/order", arena);
-    struct span issued = span_cut(&note, '\n'), ca = span_cut(&note, '\n');
+    struct span issued = span_cut(&note, '\n'), signed_at = span_cut(&note, '\n');
+    struct span ca = span_cut(&note, '\n');
     struct span chain = read_file(c, "cert.pem", arena), trust = read_file(c, "trust.pem", arena);
     struct x509_signer *pair = x509_signer_open(chain, read_file(c, "key.pem", arena));
     struct x509_facts facts;
+    int64_t signed_ms;
     if (pair && span_is(note, c->asked) && x509_read_facts(chain, arena, &facts) &&
+        rfc3339_parse(signed_at, &signed_ms) &&
         options_number(arena_text(arena, issued), &c->issued_ms) && c->issued_ms > 0) {
         snprintf(c->serial, sizeof(c->serial), "%.*s", SPAN_ARG(facts.serial));
         snprintf(c->ca, sizeof(c->ca), "%.*s", SPAN_ARG(ca));
         buf_reset(&c->trust);
         buf_span(&c->trust, trust);
-        c->until_ms = facts.until_s * 1000;
+        c->until_ms = c->issued_ms + facts.until_s * 1000 - signed_ms;
         /* The serial number is random, so each run finds the same time. */
         int64_t percent = 45 + (int64_t)(strtoull(c->serial + facts.serial.len / 2, NULL, 16) % 11);
-        /* A clock that is far ahead must not cause a stream of certificates. */
-        c->renew_ms = c->issued_ms + (c->until_ms > c->issued_ms
-                                          ? (c->until_ms - c->issued_ms) / 100 * percent
-                                          : RETRY_MAX_MS);
+        c->renew_ms = c->issued_ms + (c->until_ms - c->issued_ms) / 100 * percent;
         c->is_revoked = false;
         c->retry_gap_ms = 0;
     }
@@ -168,7 +184,9 @@ static int take_renewal(struct certificate *c)
     c->is_revoked |= v->is_revoked;
     if (v->issued.len && jsonr_read(v->issued, &issued, why) == ERR_OK)
         status = certificate_dir_write(&c->dir, v->key, issued,
-                                       arena_format(&v->arena, "%lld\n%s\n%s", (long long)now_ms,
+                                       arena_format(&v->arena, "%lld\n%s\n%s\n%s",
+                                                    (long long)v->begun_ms,
+                                                    jsonr_get_string(issued, "issued_at"),
                                                     jsonr_get_string(issued, "ca"), c->asked),
                                        &v->arena);
     /* A certificate that cannot be written counts against the project's limit, so go slowly. */
@@ -220,6 +238,7 @@ static void on_tick(void *context)
     if (v)
         finish_visit(c);
     certificate_remind_if_due(c);
+    follow_clock(c);
     if (c->sighting.len || now_ms >= c->renew_ms || now_ms >= c->check_ms)
         thread_submit(c->worker, &open_visit(c)->job);
 }
@@ -286,6 +305,7 @@ int certificate_prepare(struct certificate *c)
     buf_open(&c->sighting, &cli_heap);
     struct visit *v = open_visit(c);
     load(c, &v->arena);
+    follow_clock(c);
     bool is_valid = loop_wall_now_ms() < c->until_ms;
     v->checks = is_valid && !c->r->offline;
     v->renews = !is_valid || (v->checks && loop_wall_now_ms() >= c->renew_ms);

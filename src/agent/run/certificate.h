@@ -13,7 +13,8 @@ struct certificate {
     struct certificate_dir dir;
     const char *asked; /* the options that a kept certificate must have been issued for */
 
-    /* Of the certificate in the files. Times are since 1970, so that a suspension counts. */
+    /* Of the certificate in the files. Times are of this machine's wall clock, so that a suspension
+     * counts, but only the lifetime is the server's, so that the clock need not be right. */
     char serial[SERIAL_TEXT], ca[CA_NAME_TEXT];
     int64_t issued_ms, until_ms, renew_ms;
     struct buf trust;

@@ -97,8 +97,6 @@ const char *x509_import_ca(struct span certificates, struct span private_key, in
 /* True if a certificate of `chain` has the key of a certificate in `trusted`, or is signed by one.
  * Dates and constraints are ignored. */
 bool x509_is_related(struct span chain, struct span trusted);
-/* True if the first certificate of a PEM text, or one in DER, is signed by the signer. */
-bool x509_is_signed_by(struct span certificate, const struct x509_signer *signer);
 
 /* ---- revocation lists ---- */
 

@@ -254,7 +254,6 @@ CASE(x509_the_chain_limits_what_is_signed)
     struct x509_issued leaf;
     EXPECT(!issue(&sub, "a.example.com", &leaf));
     EXPECT(verify(leaf.certificate, sub.chain, root.chain, SPAN_NONE) == X509_V_OK);
-    EXPECT(x509_is_signed_by(leaf.der, sub.signer) && !x509_is_signed_by(leaf.der, root.signer));
     EXPECT(says(issue(&sub, "badexample.com", &leaf), "\"CN=root\" (Permitted: DNS:example.com)"));
     EXPECT(says(issue(&sub, "a b", &leaf), "cannot be encoded"));
     p = ca_profile("other.org", 1);

@@ -63,15 +63,6 @@ int64_t x509_signer_until_s(const struct x509_signer *s)
     return x509_seconds(X509_get0_notAfter(s->cert));
 }
 
-bool x509_is_signed_by(struct span certificate, const struct x509_signer *s)
-{
-    X509 *cert = x509_load_cert(certificate);
-    bool yes = cert && x509_has_signed(s->cert, cert);
-    X509_free(cert);
-    ERR_clear_error();
-    return yes;
-}
-
 /* ---- extensions ---- */
 
 /* Adds the value as an extension if `wanted` is true, and frees it. */

@@ -118,6 +118,10 @@ static enum err choose_ca(struct binding_call *b, const struct pki_ca **out)
                         SPAN_ARG((*out)->name), SPAN_ARG(ca->name));
         *out = ca;
     }
+    if (*out && span_contains((*out)->name, SPAN("/")))
+        return FAIL(b, ERR_BAD_REQUEST,
+                    "ACME needs a CA without a slash in its name; ask root to move %.*s",
+                    SPAN_ARG((*out)->name));
     return !*out ? ERR_NO_GRANT : (*out)->n_issuers ? ERR_OK : ERR_CA_NOT_READY;
 }
 

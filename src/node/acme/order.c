@@ -170,6 +170,8 @@ static enum err issue(struct acme_call *c, const struct jdoc *order, struct span
     http_header_find(&c->call->http, "user-agent", &agent);
     agent = span_cut(&agent, ' ');
     o.client = utf8_truncate(span_cut(&agent, '/'), 64);
+    /* The hosts that share a project's key and a name must not seem to renew each other's. */
+    o.instance = ARENA_JOIN(c->arena, SPAN("account-"), utf8_truncate(c->jwk.thumbprint, 12));
     o.csr = der;
     return pki_issue(w, &o, out);
 }

@@ -1,6 +1,7 @@
 /* The rule of `confman doctor` about services. */
 #include "node/doctor/services.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "base/time.h"
 #include "core/catalog/browse.h"
@@ -193,8 +194,9 @@ struct served_search {
     struct node *node;
     const struct call_request *request;
     struct doctor_report *report;
-    struct span owner, last; /* of the last problem: its service or project, and who serves it */
-    size_t of_owner, named, rest;
+    struct span last, service, project, environment; /* of the last problem */
+    struct map counts; /* by project, or else by service, so that none crowds the others out */
+    size_t named, rest;
 };
 
 static const char *format_time(int64_t time_s, struct arena *arena)
@@ -204,6 +206,22 @@ static const char *format_time(int64_t time_s, struct arena *arena)
     return arena_format(arena, "%.10s at %.8s UTC", text, text + 11);
 }
 
+/* Sets the project and the environment, if there are any. Returns the key in x->counts. */
+static uint64_t find_owner(struct served_search *x, const struct sighting *s)
+{
+    struct arena *arena = x->report->arena;
+    struct span service = ARENA_JOIN(arena, s->place.ns, SPAN("/"), s->place.service);
+    struct project p = { .name = s->project };
+    if (s->ends_s || !span_equal(service, x->service)) {
+        x->environment = s->ends_s ? s->environment
+                                   : find_environment(x->node->machine.kv, s->place.service,
+                                                      unescape(s->place.ns, arena), arena, &p);
+        x->project = p.name;
+        x->service = service;
+    }
+    return hash_bytes(x->environment.len ? x->project : service, 0);
+}
+
 static void check_sighting(void *context, const struct sighting *s)
 {
     struct served_search *x = context;
@@ -211,18 +229,17 @@ static void check_sighting(void *context, const struct sighting *s)
     enum served_state state = served_judge(x->node, s, r->arena);
     if (state < SERVED_EXPIRING || (x->request && !served_may_see(x->request, s)))
         return;
-    struct span who = served_by(s, r->arena), environment = s->environment;
-    struct span owner = ARENA_JOIN(r->arena, s->place.ns, s->place.service, s->project);
-    struct project p = { .name = s->project };
+    struct span who = served_by(s, r->arena);
     if (span_equal(who, x->last))
         return;
-    x->of_owner = span_equal(owner, x->owner) ? x->of_owner + 1 : 0;
-    x->owner = owner;
     x->last = who;
-    if (x->of_owner >= DOCTOR_SERVED_EACH_MAX || x->named == DOCTOR_SERVED_NAMED_MAX) {
+    uint64_t owner = find_owner(x, s);
+    intptr_t count = (intptr_t)map_get(&x->counts, owner);
+    if (count == DOCTOR_SERVED_EACH_MAX || x->named == DOCTOR_SERVED_NAMED_MAX) {
         x->rest++;
         return;
     }
+    map_set(&x->counts, owner, (void *)(count + 1));
     x->named++;
     const char *end = format_time(s->until_s, r->arena);
     struct doctor_finding *f =
@@ -241,18 +258,18 @@ static void check_sighting(void *context, const struct sighting *s)
     if (!s->ends_s) {
         f->service = unescape(s->place.service, r->arena);
         f->name_space = unescape(s->place.ns, r->arena);
-        environment =
-            find_environment(x->node->machine.kv, s->place.service, f->name_space, r->arena, &p);
     }
-    if (environment.len)
-        give_to_project(x->node->machine.kv, r, f, p.name, environment);
+    if (x->environment.len)
+        give_to_project(x->node->machine.kv, r, f, x->project, x->environment);
 }
 
 void doctor_check_served(struct node *n, const struct call_request *request,
                          struct doctor_report *r)
 {
     struct served_search x = { .node = n, .request = request, .report = r };
+    map_open(&x.counts, &n->alloc);
     served_each(n, check_sighting, &x);
+    map_close(&x.counts);
     if (x.rest) {
         struct doctor_finding *f =
             doctor_add(r, DOCTOR_SERVICES, DOCTOR_WARNING, NULL,

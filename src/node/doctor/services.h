@@ -8,7 +8,7 @@ struct call_request;
 enum {
     DOCTOR_SERVICES_NAMED_MAX = 20,
     DOCTOR_SERVED_NAMED_MAX = 100, /* instances that serve a bad certificate */
-    DOCTOR_SERVED_EACH_MAX = 10,   /* those of one service or project */
+    DOCTOR_SERVED_EACH_MAX = 10,   /* those of one project, or of a service without one */
 };
 
 /* Adds findings about the services that the reader may read. It names the worst ones, and counts

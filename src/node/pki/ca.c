@@ -47,7 +47,8 @@ struct cert_list pki_decode_list(struct decoder *d)
 #define ISSUER_TEXTS(X)                                                                            \
     X(id)                                                                                          \
     X(certificate)                                                                                 \
-    X(subject) X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key) X(name) X(cross_anchor)
+    X(subject)                                                                                     \
+    X(chain) X(intermediates) X(anchor) X(cross) X(sealed_key) X(name) X(cross_anchor) X(serial)
 #define ISSUER_TIMES(X) X(from_s) X(until_s) X(cross_until_s)
 
 void pki_put_ca(struct node *n, const struct pki_ca *ca, struct txn *t)
@@ -62,6 +63,7 @@ void pki_put_ca(struct node *n, const struct pki_ca *ca, struct txn *t)
     }
     buf_sized(&b, ca->pending_csr);
     buf_sized(&b, ca->pending_key);
+    buf_varint(&b, ca->pending_is_exported);
     for (size_t i = 0; i < CERT_URL_TYPES; i++)
         pki_encode_list(ca->urls[i], &b);
     txn_put(t, pki_ca_key(ca->store, t->arena), &b);
@@ -80,6 +82,7 @@ static bool decode(struct span value, struct arena *arena, struct pki_ca *out)
     }
     ca.pending_csr = decoder_read_length_prefixed(&d, CA_BYTES_MAX);
     ca.pending_key = decoder_read_length_prefixed(&d, CA_BYTES_MAX);
+    ca.pending_is_exported = decoder_read_varint(&d) != 0;
     for (size_t i = 0; i < CERT_URL_TYPES; i++)
         ca.urls[i] = pki_decode_list(&d);
     bool is_good = is_known && decoder_consumed_all_input(&d);
@@ -264,6 +267,7 @@ struct setup_task {
     struct span trusted; /* the CAs of members, users and the mesh */
     struct span old_id, old_anchor, old_intermediates;
     int64_t old_until_s;
+    bool key_is_known; /* Its holder could use a cross certificate to sign under the old root. */
     struct span csr;
     struct pki_issuer made;
     const char *warning;
@@ -315,6 +319,7 @@ static void describe_issuer(const struct x509_ca *ca, struct arena *arena, struc
     hex_encode(span_of(hash, ID_BYTES), id);
     out->id = span_of(id, 2 * ID_BYTES);
     out->subject = facts.subject;
+    out->serial = facts.serial;
     out->from_s = facts.from_s;
 }
 
@@ -324,7 +329,9 @@ static void cross_sign(struct pki_job *j, struct setup_task *t)
     if (!j->signers[0] || span_equal(t->old_anchor, t->made.anchor) ||
         span_equal(t->old_id, t->made.id))
         return;
-    t->warning = x509_sign_cross(j->signers[0], t->made.certificate, &j->arena, &cross);
+    t->warning = t->key_is_known
+                     ? "its key is known outside the server"
+                     : x509_sign_cross(j->signers[0], t->made.certificate, &j->arena, &cross);
     if (t->warning)
         return;
     t->made.cross = ARENA_JOIN(&j->arena, cross.certificate, t->old_intermediates);
@@ -381,6 +388,9 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
                               .old_anchor = arena_copy(arena, old->anchor),
                               .old_intermediates = arena_copy(arena, old->intermediates),
                               .old_until_s = old->until_s };
+    t->key_is_known = s->source == PKI_SIGNED
+                          ? w->ca->pending_is_exported
+                          : s->exported || (s->is_delegated && s->private_key.len);
     if (s->source == PKI_SIGNED && !w->ca->pending_key.len)
         return PKI_FAIL(w, ERR_CA_INVALID,
                         "the CA has no key that waits for a certificate; to import one, give the "
@@ -455,6 +465,7 @@ enum err pki_set_up(struct pki_work *w, const struct pki_setup *setup, struct pk
     *out = *w->ca;
     out->pending_csr = t->csr;
     out->pending_key = t->csr.len ? sealed : SPAN_NONE;
+    out->pending_is_exported = t->csr.len && setup->exported;
     t->made.sealed_key = sealed;
     t->made.name = setup->name;
     if (setup->exported && setup->source <= PKI_NEW_CSR)

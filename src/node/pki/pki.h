@@ -35,7 +35,7 @@ void pki_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts);
 struct pki_issuer {
     struct span id;   /* 32 hexadecimal digits, derived from the public key */
     struct span name; /* Vault's issuer_name; may be empty */
-    struct span certificate, subject;
+    struct span certificate, subject, serial;
     struct span chain;         /* the certificate and its issuers, as far as they are known */
     struct span intermediates; /* the same without a root */
     struct span anchor;        /* the last certificate of the chain */
@@ -51,6 +51,7 @@ struct pki_ca {
     struct pki_issuer issuers[PKI_ISSUERS_MAX]; /* The first signs, and the others did before. */
     size_t n_issuers;                           /* 0 until the CA has a certificate */
     struct span pending_csr, pending_key;       /* while an intermediate's CSR is out */
+    bool pending_is_exported;
     struct cert_list urls[CERT_URL_TYPES];
 };
 
@@ -157,6 +158,7 @@ struct pki_setup {
     struct span certificates, private_key; /* for the others; they may be the same bundle */
     struct span name;                      /* of the new issuer */
     struct span *exported;                 /* if set, it gets the key that is made, in PKCS #8 */
+    bool is_delegated; /* The caller need not be root, so no key that it knows is cross-signed. */
 };
 /* Gives w->ca a new issuer, or a pending key, and saves it as *out. An issuer that it has becomes a
  * former one, and cross-signs the new one. If it cannot, w->detail has a warning. */

@@ -359,7 +359,8 @@ static const struct pki_ca *next_with_role(struct pki_call *c, struct span role,
     return ca;
 }
 
-/* Sets the CA whose grant permits the order. If there is none, any CA with a grant says why. */
+/* Sets the CA whose grant permits the order. If there is none, a CA with a grant says why,
+ * and best one that permits the names. */
 static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const struct x509_csr *csr)
 {
     struct pki_work *w = &c->work;
@@ -367,10 +368,14 @@ static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const s
     const struct pki_ca *with_grant = next_with_role(c, o->role, NULL), *chosen = NULL;
     struct cert_profile profile;
     struct pki_role role;
+    struct pki_order names = { .role = o->role };
     bool has_choice = with_grant && next_with_role(c, o->role, with_grant);
     for (w->ca = with_grant; has_choice && w->ca; w->ca = next_with_role(c, o->role, w->ca)) {
-        if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK)
+        if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK) {
+            if (o->request.ttl_s && pki_check_order(w, &names, csr, &role, &profile) == ERR_OK)
+                with_grant = w->ca;
             continue;
+        }
         if (chosen)
             return FAIL(c, ERR_BAD_REQUEST,
                         "the CAs %.*s and %.*s both permit these names; choose one with ca or --ca",

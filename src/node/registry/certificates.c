@@ -149,7 +149,8 @@ static bool list_record(void *context, const struct pki_certificate *r)
     if (!begin_item(l, r->serial))
         return !l->err;
     bool ends = served_ends_soon(q->node, r->issued_s, r->until_s, SERVED_SOON_DAYS);
-    bool is_renewed = r->issued_s < newest_s && !(g && ends);
+    /* Without an instance, the newer one may be that of another replica. */
+    bool is_renewed = r->issued_s < newest_s && !(g && (ends || !r->instance.len));
     pki_write_certificate(l->json, q->node, l->ca->name, r);
     write_use(l, g,
               r->revoked_s ? SERVED_REVOKED
@@ -219,14 +220,16 @@ static const char *name_process(struct query *q, struct sighting *s, int64_t ttl
     struct arena *arena = &q->node->turn;
     const struct kv *kv = q->node->machine.kv;
     struct span labels = q->request.call->rest->labels;
+    struct project p;
     *s = (struct sighting){ .project = q->project,
                             .environment = q->environment,
                             .client = rollout_get_label(labels, SPAN("client")),
                             .instance = rollout_get_label(labels, SPAN("instance")),
                             .ends_s = loop_wall_ms(q->node->loop) / 1000 + ttl_s };
-    if (!project_exists(kv, s->project) || !s->environment.len || !s->instance.len)
-        return "give instance_id; or name a project and an environment, and an instance in "
-               "X-Confman-Client";
+    if (!project_load(kv, s->project, arena, &p) ||
+        !project_has_environment(kv, &p, s->environment) || !s->instance.len)
+        return "give instance_id; or name a project and one of its environments, and an instance "
+               "in X-Confman-Client";
     if (ttl_s < REPORT_TTL_S_MIN || ttl_s > REPORT_TTL_S_MAX)
         return "ttl_s must be from 5 to 3600";
     struct span all =

@@ -165,9 +165,7 @@ bool vault_handle_pki_revoke_request(struct vault_work *w)
 
 static json_t *serial_of(struct vault_work *w, const struct pki_issuer *issuer)
 {
-    struct x509_facts facts = { .serial = SPAN_NONE };
-    (void)x509_read_facts(issuer->certificate, &w->node->turn, &facts);
-    return vault_autorelease(w, vault_pki_encode_serial(w, facts.serial));
+    return vault_autorelease(w, vault_pki_encode_serial(w, issuer->serial));
 }
 
 static bool list_serial(void *context, const struct pki_certificate *c)
@@ -197,12 +195,9 @@ bool vault_handle_pki_certs_request(struct vault_work *w)
 static bool find_to_read(struct vault_work *w, const char *name, struct pki_certificate *out)
 {
     const struct pki_ca *ca = w->pki->ca;
-    struct cert_list crls;
-    if (!strcmp(name, "crl") && ca->n_issuers) {
-        if (!vault_pki_check(w, pki_get_crls(w->pki, &crls)))
-            return false;
-        out->certificate = crls.items[0];
-    } else if (!strcmp(name, "ca") || !strcmp(name, "crl")) {
+    if (!strcmp(name, "crl") && ca->n_issuers)
+        return vault_pki_get_crl(w, 0, &out->certificate);
+    if (!strcmp(name, "ca") || !strcmp(name, "crl")) {
         out->certificate = ca->issuers[0].certificate;
     } else if (!strcmp(name, "ca_chain")) {
         out->certificate = vault_pki_chain(w, ca, true);

@@ -178,6 +178,15 @@ bool vault_pki_respond_raw(struct vault_work *w, struct span pem, bool is_crl, c
     return true;
 }
 
+bool vault_pki_get_crl(struct vault_work *w, size_t at, struct span *out)
+{
+    struct cert_list crls;
+    if (!vault_pki_check(w, pki_get_crls(w->pki, &crls)))
+        return false;
+    *out = crls.items[at];
+    return vault_check_err(w, call_reserve_response_memory(w->call, out->len));
+}
+
 struct span vault_pki_chain(struct vault_work *w, const struct pki_ca *ca, bool with_root)
 {
     int64_t now_s = vault_now_ms(w) / 1000;

@@ -28,6 +28,8 @@ void vault_pki_put_bundle(struct vault_work *w, const char *field, struct span p
                           struct span more, struct span private_key, enum cert_key_type type);
 /* Responds with a certificate or CRL alone. `form` is "pem", "der" or empty for DER. */
 bool vault_pki_respond_raw(struct vault_work *w, struct span pem, bool is_crl, const char *form);
+/* Gets the CRL of the issuer at that position, and reserves the memory for a response with it. */
+bool vault_pki_get_crl(struct vault_work *w, size_t at, struct span *out);
 /* The chain of the CA's issuer, followed by the cross certificates that lead to former ones. */
 struct span vault_pki_chain(struct vault_work *w, const struct pki_ca *ca, bool with_root);
 const char *vault_pki_issuer_id(struct vault_work *w, struct span id);

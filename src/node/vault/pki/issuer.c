@@ -41,7 +41,6 @@ bool vault_handle_pki_generate_request(struct vault_work *w)
     struct pki_setup s = { .source = is_root ? PKI_NEW_ROOT : PKI_NEW_CSR,
                            .name = jsonr_get_text(w->in, "issuer_name"),
                            .exported = strcmp(w->names.word, "exported") ? NULL : &key };
-    struct x509_facts facts;
     struct pki_ca ca;
     if (!p || !vault_pki_get_key(w, SPAN("rsa"), &s.key) ||
         !vault_pki_get_ca_profile(w, &s.profile) || !check_name(w, p->ca, 0))
@@ -56,12 +55,11 @@ bool vault_handle_pki_generate_request(struct vault_work *w)
     vault_pki_put_bundle(w, is_root ? "certificate" : "csr", made, SPAN_NONE, key, s.key.type);
     if (!is_root)
         return true;
-    CHECK(x509_read_facts(made, w->arena, &facts));
     put_identity(w, ca.issuers);
     vault_pki_put(w, "key_name", json_string(""));
     vault_pki_put(w, "issuing_ca", vault_pki_encode(w, made));
-    vault_pki_put(w, "serial_number", vault_pki_encode_serial(w, facts.serial));
-    vault_pki_put(w, "expiration", json_integer(facts.until_s));
+    vault_pki_put(w, "serial_number", vault_pki_encode_serial(w, ca.issuers[0].serial));
+    vault_pki_put(w, "expiration", json_integer(ca.issuers[0].until_s));
     return true;
 }
 
@@ -72,7 +70,8 @@ bool vault_handle_pki_import_request(struct vault_work *w)
     struct span pem = jsonr_get_text(w->in, has_key ? "pem_bundle" : "certificate");
     struct pki_setup s = { .source = has_key ? PKI_IMPORTED : PKI_SIGNED,
                            .certificates = pem,
-                           .private_key = has_key ? pem : SPAN_NONE };
+                           .private_key = has_key ? pem : SPAN_NONE,
+                           .is_delegated = true };
     struct pki_ca ca;
     if (!p || !vault_pki_check(w, pki_set_up(p, &s, &ca)))
         return false;
@@ -128,12 +127,12 @@ static bool delete_issuers(struct vault_work *w, struct pki_ca *ca, size_t at)
 
 static bool respond_crl(struct vault_work *w, size_t at)
 {
-    struct cert_list crls;
-    if (!vault_pki_check(w, pki_get_crls(w->pki, &crls)))
+    struct span crl;
+    if (!vault_pki_get_crl(w, at, &crl))
         return false;
     if (w->names.more[0])
-        return vault_pki_respond_raw(w, crls.items[at], true, w->names.more);
-    vault_pki_put(w, "crl", vault_json_string_from_span(crls.items[at]));
+        return vault_pki_respond_raw(w, crl, true, w->names.more);
+    vault_pki_put(w, "crl", vault_json_string_from_span(crl));
     return true;
 }
 
