@@ -105,6 +105,21 @@ class IssueTest(Case):
             self.allow(other, names=["other.example.com"])
         body = dict(csr=self.openssl.request(self.host)[0], ttl_s=900 * DAY_S)
         self.assertIn("lifetime", self.app.expect(422, "POST", "certificates", body).text)
+        self.root.put(self.path, dict(replace=True, ttl_s=3 * DAY_S - 60))
+        for names, days, says in (
+                ((self.host,), 100, "100d is too long; ask for at most 90d"),
+                ((self.host,), 5, "5d would outlive its CA, which expires in 2d23h;"),
+                ((self.host, "DNS:other.example.com"), 1,
+                 "%s belongs to the CA %s, and other.example.com to " % (self.host, self.name)),
+                ((self.host, "DNS:other.example.com,DNS:x.org"), 1, "x.org"),
+                (("other.example.com", "DNS:%s,IP:10.0.0.1" % self.host), 1, "10.0.0.1")):
+            body = dict(csr=self.openssl.request(*names)[0], ttl_s=days * DAY_S)
+            self.assertIn(says, self.refused(422, "certificate_refused", self.app, "POST",
+                                             "certificates", body))
+
+    def test_a_name_is_listed_once_in_lower_case(self) -> None:
+        csr = self.openssl.request(self.host.upper(), "DNS:" + self.host.title())[0]
+        self.assertEqual(self.app.post("certificates", dict(csr=csr))["names"], [self.host])
 
     def test_what_the_grant_does_not_permit_is_refused(self) -> None:
         self.allow(ips=["10.0.0.0/8"], max_ttl_s=10 * DAY_S)
@@ -171,7 +186,14 @@ class IssueTest(Case):
         ends = self.root.put(self.path, dict(replace=True, ttl_s=3600))["expires"]
         body = dict(csr=self.openssl.request(self.host)[0], ca=self.name, ttl_s=7200)
         self.refused(422, "certificate_refused", self.app, "POST", "certificates", body)
-        self.assertLessEqual(self.issue(ttl_s=600)["expires"], ends)
+        self.assertLess(self.issue(ttl_s=600)["expires"], ends)
+        issued = self.issue()
+        self.assertEqual(issued["expires"], ends)
+        self.openssl.handshake(issued, issued["trust"])
+        vault = self.vault()
+        vault.post(self.name + "/roles/plain", dict(allow_any_name=True, key_type="ec"))
+        self.assertIn("outlive", vault.expect(400, "POST", self.name + "/issue/plain",
+                                              dict(common_name=self.host)).text)
 
     def test_records_are_limited_and_expire(self) -> None:
         self.allow(environment="dev")
@@ -393,11 +415,34 @@ class CaTest(Case):
         self.assertEqual((done["kind"], done.get("csr")), ("intermediate", None))
         self.assertEqual(self.pem("trust"), company[0])
         self.openssl.handshake(self.issue(), company[0])
-        csr = self.root.put(self.path, dict(kind="intermediate", replace=True))["csr"]
+        self.refused(400, "bad_request", self.root, "PUT", self.path, dict(replace=True, ttl_s=60))
+        csr = self.root.put(self.path, dict(replace=True))["csr"]
         self.assertEqual(self.issue()["chain"], signed)
         signed = self.openssl.sign(csr, company, is_ca=True)
         self.root.put(self.path, dict(certificate=signed + company[0]))
         self.assertEqual(self.issue()["chain"], signed)
+
+    def test_an_import_says_what_it_lacks(self) -> None:
+        company = self.openssl.root("company")
+        csr, key = self.openssl.request("middle")
+        middle = self.openssl.sign(csr, company, is_ca=True)
+        csr, own_key = self.openssl.request("own")
+        own = self.openssl.sign(csr, (middle, key), is_ca=True)
+        for chain, missing in (own, "middle"), (own + company[0], "middle"), (own + middle, "comp"):
+            self.assertIn('lacks its issuer "CN=' + missing, self.refused(
+                422, "ca_invalid", self.root, "PUT", "pki/new",
+                dict(certificate=chain, key=own_key)))
+        whole = dict(certificate=own + middle + company[0])
+        self.assertIn("--key-file", self.refused(404, "ca_not_found", self.root, "PUT", "pki/new",
+                                                 whole))
+        self.assertIn("--key-file and --replace",
+                      self.refused(422, "ca_invalid", self.root, "PUT", self.path, whole))
+        self.assertIn("import --replace", self.refused(409, "ca_exists", self.root, "PUT",
+                                                       self.path, dict(whole, key=own_key)))
+        self.root.put(self.path, dict(whole, key=own_key, replace=True))
+        self.assertIn("csr", self.root.put(self.path, dict(replace=True)))
+        self.assertEqual(self.openssl.verify(self.issue(), company[0]), "OK")
+        self.assertEqual(self.root.put(self.path, dict(replace=True, kind="root"))["kind"], "root")
 
     def test_an_imported_key_is_stored_and_shown_nowhere(self) -> None:
         certificate, key = self.openssl.root("imported")

@@ -233,14 +233,17 @@ class CommandTest(Case):
         openssl = Openssl(str(self.folder))
         own, self.name = openssl.root("own"), self.name + "-below"
         csr = self.admin.must("pki", "create", self.name, "--kind", "intermediate")
+        self.assertTrue(csr.startswith("-----BEGIN CERTIFICATE REQUEST-----"), csr)
         self.assertIn(self.name + "\tpending", self.admin.must("pki", "list"))
         self.admin.must("pki", "import", self.name,
                         openssl.file(openssl.sign(csr, own, is_ca=True) + own[0]))
         self.allow()
-        self.assertRegex(self.cli.must("pki", "show", self.name), "(?s)intermediate.*shop in prod")
+        self.assertRegex(self.cli.must("pki", "show", self.name),
+                         "(?s)intermediate.*shop in prod.*for 7d, at most 90d")
         self.cli.must("certificate", "issue", "a.%s.svc" % self.name, "--dir", self.dir)
         chain = pathlib.Path(self.dir, "cert.pem").read_text()
         self.assertEqual(openssl.verify(dict(certificate=chain, chain=chain), own[0]), "OK")
+        self.assertTrue(self.admin.must("pki", "replace", self.name).startswith("-----BEGIN"))
         other = openssl.root("other")
         said = self.admin.must("pki", "import", self.name, openssl.file(other[0]), "--key-file",
                                "-", "--replace", stdin=other[1])

@@ -1,5 +1,6 @@
 /* Decides a request for a certificate by a role. */
 #include "base/format.h"
+#include "base/lifetime.h"
 #include "core/bearer/bearer.h"
 #include "core/pki/pki_int.h"
 #include "core/policy/policy.h"
@@ -234,14 +235,10 @@ static const char *check_key(struct cert_key wanted, struct cert_key key, struct
     return NULL;
 }
 
-static const char *say_duration(int64_t s, struct arena *arena)
+/* Keeps the two largest units. */
+static int64_t round_down(int64_t s)
 {
-    int unit = s % 86400 == 0 ? 86400 : s % 3600 == 0 ? 3600 : s % 60 == 0 ? 60 : 1;
-    return arena_format(arena, "%lld%c", (long long)(s / unit),
-                        unit == 86400  ? 'd'
-                        : unit == 3600 ? 'h'
-                        : unit == 60   ? 'm'
-                                       : 's');
+    return s - s % (s >= 86400 ? 3600 : s >= 3600 ? 60 : 1);
 }
 
 static int64_t first_set(int64_t role_s, int64_t mount_s)
@@ -261,17 +258,20 @@ static const char *decide_lifetime(const struct pki_role *r, const struct pki_re
         ttl = q->until_s - q->now_s;
     if (ttl > most)
         return arena_format(arena, "the lifetime %s is too long; ask for at most %s",
-                            say_duration(ttl, arena), say_duration(most, arena));
+                            lifetime_format(ttl).text, lifetime_format(most).text);
     if (!ttl && (ttl = first_set(r->ttl_s, q->mount_ttl_s)) > most)
         ttl = most;
     if (q->issuer_until_s <= q->now_s)
         return "the CA has expired; root must replace it";
-    if (ttl > q->issuer_until_s - q->now_s)
+    int64_t left = q->issuer_until_s - q->now_s;
+    if (ttl > left && r->project.len && !q->ttl_s && !q->until_s)
+        ttl =
+            left; /* A grant's renewals go on for as long as the CA lasts. Vault's roles refuse. */
+    if (ttl > left)
         return arena_format(arena,
                             "a certificate for %s would outlive its CA, which expires in %s; ask "
                             "for a shorter lifetime, or have root replace the CA",
-                            say_duration(ttl, arena),
-                            say_duration(q->issuer_until_s - q->now_s, arena));
+                            lifetime_format(ttl).text, lifetime_format(round_down(left)).text);
     out->from_s = q->now_s - (r->not_before_s ? r->not_before_s : PKI_BACKDATE_S);
     out->until_s = q->now_s + ttl;
     return NULL;

@@ -110,7 +110,14 @@ static const char *order_chain(STACK_OF(X509) * all, const EVP_PKEY *key, int64_
         out->chain = ARENA_JOIN(arena, out->chain, x509_der_to_pem(PEM_STRING_X509, der, arena));
         out->certificate = depth ? out->certificate : out->chain;
         why = fault ? blame(cert, fault, arena) : NULL;
-        X509 *next = why || X509_self_signed(cert, 0) == 1 ? NULL : take_next(all, cert, NULL);
+        bool is_last = why || X509_self_signed(cert, 0) == 1;
+        X509 *next = is_last ? NULL : take_next(all, cert, NULL);
+        if (!is_last && !next && sk_X509_num(all))
+            why = blame(
+                cert,
+                arena_format(arena, "lacks its issuer \"%.*s\"; add the certificate that signed it",
+                             SPAN_ARG(x509_name_text(X509_get_issuer_name(cert), arena))),
+                arena);
         X509_free(cert);
         cert = next;
     }

@@ -268,6 +268,7 @@ struct setup_task {
     struct span old_id, old_anchor, old_intermediates;
     int64_t old_until_s;
     bool key_is_known; /* Its holder could use a cross certificate to sign under the old root. */
+    bool needs_root;   /* Only Vault's API takes a chain without one, as Vault does. */
     struct span csr;
     struct pki_issuer made;
     const char *warning;
@@ -367,6 +368,13 @@ static const char *make_issuer(struct pki_job *j)
                "mesh; use a separate CA";
     s->private_key = ca.private_key;
     describe_issuer(&ca, &j->arena, &t->made);
+    struct x509_facts last;
+    CHECK(x509_read_facts(t->made.anchor, &j->arena, &last));
+    if (t->needs_root && !last.is_self_signed)
+        return arena_format(&j->arena,
+                            "the certificate \"%.*s\" lacks its issuer \"%.*s\"; add the "
+                            "certificates of all issuers, up to the root",
+                            SPAN_ARG(last.subject), SPAN_ARG(last.issuer));
     cross_sign(j, t);
     return NULL;
 }
@@ -387,7 +395,8 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
                               .old_id = arena_copy(arena, old->id),
                               .old_anchor = arena_copy(arena, old->anchor),
                               .old_intermediates = arena_copy(arena, old->intermediates),
-                              .old_until_s = old->until_s };
+                              .old_until_s = old->until_s,
+                              .needs_root = !s->is_delegated };
     t->key_is_known = s->source == PKI_SIGNED
                           ? w->ca->pending_is_exported
                           : s->exported || (s->is_delegated && s->private_key.len);

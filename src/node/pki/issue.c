@@ -1,4 +1,5 @@
 /* Roles, and issuing under them. */
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/project/project.h"
 #include "node/pki/pki_int.h"
@@ -120,7 +121,7 @@ static struct cert_key key_to_make(const struct pki_order *o, const struct pki_r
     return o->request.key.type == CERT_KEY_ANY ? role->key : o->request.key;
 }
 
-static bool load_cached_role(struct pki_work *w, struct span name, struct pki_role *out)
+bool pki_load_cached_role(struct pki_work *w, struct span name, struct pki_role *out)
 {
     struct node *n = w->request->call->node;
     struct arena *arena = &n->state.pki->arena;
@@ -150,7 +151,7 @@ enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const st
 {
     struct node *n = w->request->call->node;
     struct pki_request r = o->request;
-    if (!load_cached_role(w, o->role, role))
+    if (!pki_load_cached_role(w, o->role, role))
         return PKI_FAIL(w, ERR_NO_GRANT, "the CA %.*s has no role or grant %.*s",
                         SPAN_ARG(w->ca->name), SPAN_ARG(o->role));
     r.csr = csr ? &csr->names : NULL;
@@ -206,11 +207,14 @@ static struct cert_list list_names(const struct cert_names *names, struct arena 
     for (size_t type = 0; type < CERT_NAME_TYPES; type++)
         n += names->of[type].n;
     struct span *all = ARENA_ARRAY(arena, struct span, n);
+    struct span host = ascii_lower_copy(names->common_name, arena);
     all[0] = names->common_name;
     n = all[0].len > 0;
     for (const struct cert_list *l = names->of; l < names->of + CERT_NAME_TYPES; l++)
         for (size_t i = 0; i < l->n; i++)
-            if (!span_equal(l->items[i], names->common_name))
+            if (l == &names->of[CERT_DNS] && span_equal(l->items[i], host))
+                all[0] = host;
+            else if (!span_equal(l->items[i], names->common_name))
                 all[n++] = l->items[i];
     return (struct cert_list){ all, n };
 }

@@ -103,6 +103,7 @@ enum err pki_hold_signer(struct pki_work *w, size_t issuer, struct x509_signer *
 
 /* ---- issue.c, records.c ---- */
 
+bool pki_load_cached_role(struct pki_work *w, struct span name, struct pki_role *out);
 enum err pki_put_certificate(struct pki_work *w, const struct pki_certificate *c) MUST_CHECK;
 /* Returns the end of some unexpired certificate of the CA, or 0. It must have this issuer, unless
  * `issuer_id` is empty. */

@@ -172,6 +172,11 @@ static enum err add_mount(struct pki_call *c, struct pki_ca *ca)
     return ERR_OK;
 }
 
+static bool is_intermediate(const struct pki_ca *ca)
+{
+    return ca && (ca->n_issuers ? ca->issuers[0].intermediates.len : ca->pending_key.len);
+}
+
 static enum err read_setup(struct pki_call *c, struct pki_setup *s)
 {
     const struct jdoc *body = c->asked->body;
@@ -179,7 +184,8 @@ static enum err read_setup(struct pki_call *c, struct pki_setup *s)
     struct span name = jdoc_get_text(body, "common_name");
     int64_t now_s = pki_now_s(c->node), ttl_s = jdoc_get_uint(body, "ttl_s", 0);
     int64_t bits = jdoc_get_uint(body, "key_bits", 0);
-    *s = (struct pki_setup){ .source = span_is(kind, "intermediate") ? PKI_NEW_CSR : PKI_NEW_ROOT,
+    bool wants_csr = kind.len ? span_is(kind, "intermediate") : is_intermediate(c->work.ca);
+    *s = (struct pki_setup){ .source = wants_csr ? PKI_NEW_CSR : PKI_NEW_ROOT,
                              .profile = { .from_s = now_s - ROOT_BACKDATE_S,
                                           .until_s = now_s + (ttl_s ? ttl_s : ROOT_TTL_S),
                                           .is_ca = true,
@@ -192,9 +198,12 @@ static enum err read_setup(struct pki_call *c, struct pki_setup *s)
                    ? FAIL(c, ERR_BAD_REQUEST, "certificate goes only with key and replace")
                    : ERR_OK;
     }
-    if (s->source == PKI_NEW_CSR ? ttl_s : kind.len && !span_is(kind, "root"))
+    if (!wants_csr && kind.len && !span_is(kind, "root"))
+        return FAIL(c, ERR_BAD_REQUEST, "kind is root or intermediate");
+    if (wants_csr && ttl_s)
         return FAIL(c, ERR_BAD_REQUEST,
-                    "kind is root or intermediate, and only a root takes ttl_s");
+                    "an intermediate gets its lifetime from the CA that signs it; leave out --ttl "
+                    "or ttl_s");
     /* Clients tell a new root from the one that it replaces by its name. */
     s->profile.names.common_name =
         name.len ? name
@@ -214,13 +223,18 @@ static enum err put_ca(struct pki_call *c)
     enum err e = read_setup(c, &setup);
     if (e != ERR_OK)
         return e;
-    if (creates && (replaces || setup.source == PKI_SIGNED))
+    if (creates && replaces)
         return ERR_CA_NOT_FOUND;
+    if (setup.source == PKI_SIGNED && (creates || !w->ca->pending_key.len))
+        return FAIL(c, creates ? ERR_CA_NOT_FOUND : ERR_CA_INVALID,
+                    "no CA named %.*s waits for a certificate; to import a CA, give its key too, "
+                    "with --key-file%s",
+                    SPAN_ARG(fresh.name), !creates && w->ca->n_issuers ? " and --replace" : "");
     if (!creates && !replaces && setup.source != PKI_SIGNED &&
         (w->ca->n_issuers || w->ca->pending_key.len))
-        return FAIL(c, ERR_CA_EXISTS,
-                    "the CA %.*s exists; to give it a new key, use confman pki replace",
-                    SPAN_ARG(fresh.name));
+        return FAIL(c, ERR_CA_EXISTS, "the CA %.*s exists; to give it %s", SPAN_ARG(fresh.name),
+                    setup.source == PKI_IMPORTED ? "this key, use confman pki import --replace"
+                                                 : "a new key, use confman pki replace");
     w->ca = creates ? &fresh : w->ca;
     if ((creates && (e = add_mount(c, &fresh))) || (e = pki_set_up(w, &setup, &saved)) || w->waits)
         return e;
@@ -359,8 +373,68 @@ static const struct pki_ca *next_with_role(struct pki_call *c, struct span role,
     return ca;
 }
 
-/* Sets the CA whose grant permits the order. If there is none, a CA with a grant says why,
- * and best one that permits the names. */
+/* Returns NULL if the CA's grant permits the names, whatever the key and the lifetime. */
+static const char *check_names(struct pki_call *c, const struct pki_ca *ca, struct span grant,
+                               const struct cert_names *names)
+{
+    struct pki_work w = { .request = &c->request, .ca = ca };
+    struct pki_role role;
+    struct cert_profile profile;
+    struct pki_request request = { .csr = names, .issuer_until_s = INT64_MAX };
+    return pki_load_cached_role(&w, grant, &role)
+               ? pki_decide(&role, &request, &c->node->turn, &profile)
+               : "the grant is damaged; ask root to run confman pki allow";
+}
+
+/* Returns the CA that lasts longest of those that permit the names, or NULL. */
+static const struct pki_ca *find_by_names(struct pki_call *c, struct span grant,
+                                          const struct cert_names *names)
+{
+    const struct pki_ca *best = NULL;
+    for (const struct pki_ca *ca = NULL; (ca = next_with_role(c, grant, ca));)
+        if ((!best || ca->issuers[0].until_s > best->issuers[0].until_s) &&
+            !check_names(c, ca, grant, names))
+            best = ca;
+    return best;
+}
+
+/* For names that no one CA permits, tells of one that none permits, or else of two that belong to
+ * different CAs. Returns NULL if the fault is with no name. */
+static const char *blame_names(struct pki_call *c, struct span grant, const struct cert_names *all)
+{
+    const struct pki_ca *first = NULL;
+    const char *split = NULL;
+    struct span first_name = SPAN_NONE;
+    size_t seen = 0;
+    for (int type = -1; type < CERT_NAME_TYPES; type++) {
+        struct cert_list list =
+            type < 0 ? (struct cert_list){ &all->common_name, all->common_name.len > 0 }
+                     : all->of[type];
+        for (size_t i = 0; i < list.n; i++) {
+            struct cert_names one = { .common_name = type < 0 ? list.items[i] : SPAN_NONE };
+            if (type >= 0 && ++seen > PKI_NAMES_MAX)
+                return NULL;
+            if (type >= 0)
+                one.of[type] = (struct cert_list){ &list.items[i], 1 };
+            const struct pki_ca *ca = find_by_names(c, grant, &one);
+            if (!ca)
+                return check_names(c, next_with_role(c, grant, NULL), grant, &one);
+            if (!first) {
+                first = ca;
+                first_name = list.items[i];
+            } else if (!split && check_names(c, first, grant, &one)) {
+                split = arena_format(&c->node->turn,
+                                     "no one CA permits all these names: %.*s belongs to the CA "
+                                     "%.*s, and %.*s to %.*s; get a certificate from each",
+                                     SPAN_ARG(first_name), SPAN_ARG(first->name),
+                                     SPAN_ARG(list.items[i]), SPAN_ARG(ca->name));
+            }
+        }
+    }
+    return split;
+}
+
+/* Sets the CA whose grant permits the order, or else one that will say why it does not. */
 static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const struct x509_csr *csr)
 {
     struct pki_work *w = &c->work;
@@ -368,19 +442,22 @@ static enum err choose_ca(struct pki_call *c, const struct pki_order *o, const s
     const struct pki_ca *with_grant = next_with_role(c, o->role, NULL), *chosen = NULL;
     struct cert_profile profile;
     struct pki_role role;
-    struct pki_order names = { .role = o->role };
+    const char *why;
     bool has_choice = with_grant && next_with_role(c, o->role, with_grant);
     for (w->ca = with_grant; has_choice && w->ca; w->ca = next_with_role(c, o->role, w->ca)) {
-        if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK) {
-            if (o->request.ttl_s && pki_check_order(w, &names, csr, &role, &profile) == ERR_OK)
-                with_grant = w->ca;
+        if (pki_check_order(w, o, csr, &role, &profile) != ERR_OK)
             continue;
-        }
         if (chosen)
             return FAIL(c, ERR_BAD_REQUEST,
                         "the CAs %.*s and %.*s both permit these names; choose one with ca or --ca",
                         SPAN_ARG(chosen->name), SPAN_ARG(w->ca->name));
         chosen = w->ca;
+    }
+    w->detail = NULL;
+    if (has_choice && !chosen && !(chosen = find_by_names(c, o->role, &csr->names)) &&
+        (why = blame_names(c, o->role, &csr->names))) {
+        c->node->metrics.pki_refused++;
+        return FAIL(c, ERR_CERTIFICATE_REFUSED, "%s", why);
     }
     w->ca = chosen ? chosen : with_grant;
     if (w->ca)

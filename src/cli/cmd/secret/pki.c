@@ -1,4 +1,5 @@
 /* `confman pki`: the CAs that issue certificates to projects, and their grants. */
+#include "base/lifetime.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/request.h"
@@ -29,7 +30,15 @@ static void print_grant(const json_t *grant)
         }
     }
     fputs(jsonr_get_bool(grant, "wildcards") ? ", with wildcards" : "", stdout);
-    print_template("; for {ttl_s} s, at most {max_ttl_s} s\n", grant);
+    printf("; for %s, at most %s\n", lifetime_format(jsonr_get_integer(grant, "ttl_s")).text,
+           lifetime_format(jsonr_get_integer(grant, "max_ttl_s")).text);
+}
+
+static void print_csr(const json_t *ca)
+{
+    write_bytes(jsonr_get_text(ca, "csr"));
+    cli_error(EXIT_DONE, "have this request signed, then run confman pki import %s FILE",
+              jsonr_get_string(ca, "name"));
 }
 
 /* A signing request is the only PEM in the output, so that openssl can read it from there. */
@@ -43,12 +52,15 @@ static void print_ca(const json_t *ca)
         print_template("former   {subject}, until {expires}\n", json_array_get(former, i));
     for (size_t i = 0; i < json_array_size(grants); i++)
         print_grant(json_array_get(grants, i));
-    write_bytes(jsonr_get_text(ca, "csr"));
     if (json_object_get(ca, "csr"))
-        cli_error(EXIT_DONE, "have this request signed, then run confman pki import %s FILE",
-                  jsonr_get_string(ca, "name"));
+        print_csr(ca);
     if (json_object_get(ca, "warning"))
         cli_error(EXIT_DONE, "warning: %s", jsonr_get_string(ca, "warning"));
+}
+
+static void print_new_key(const json_t *ca)
+{
+    (json_object_get(ca, "csr") ? print_csr : print_ca)(ca);
 }
 
 static int put_file(struct jsonw *w, const char *field, const char *path)
@@ -116,7 +128,8 @@ static int add_project(const struct options *o, struct cli_request *r)
 
 static const struct cli_option opt_kind = {
     "kind", OPTION_TEXT, "root|intermediate",
-    .text = "an intermediate prints a request for your own CA to sign (default: root)"
+    .text = "an intermediate prints a request for your own CA to sign (default: root, or the kind "
+            "of the CA that is replaced)"
 };
 static const struct cli_option opt_common_name = { "common-name", OPTION_TEXT, "TEXT",
                                                    .text = "the name in the CA's certificate" };
@@ -160,7 +173,7 @@ static const struct cli_option opt_max_ttl = {
 };
 
 #define NEW_KEY                                                                                    \
-    .method = "PUT", .path = "/v1/pki/$1", .print = print_ca, .patient = true,                     \
+    .method = "PUT", .path = "/v1/pki/$1", .print = print_new_key, .patient = true,                \
     .body = "{kind, common_name, key_type, key_bits, ttl_s=--ttl}",                                \
     .options = { &opt_kind, &opt_common_name, &opt_key_type, &opt_key_bits, &opt_root_ttl }
 
@@ -170,7 +183,7 @@ static const struct cli_verb pki_verbs[] = {
     { "import NAME FILE", VERB_WRITES, .method = "PUT", .path = "/v1/pki/$1",
       .prepare = write_import, .print = print_ca,
       .text = "import a CA with --key-file, or else complete an intermediate. FILE has its "
-              "certificate and those of its issuers, in PEM",
+              "certificate and those of its issuers up to the root, in PEM",
       .options = { &opt_key_file, &opt_replace }, .would = "import the certificate of CA $1" },
     { "replace NAME", VERB_WRITES, NEW_KEY, .prepare = add_replace,
       .text = "give a CA a new key; its certificates stay valid, and confman run renews them",
