@@ -11,7 +11,8 @@ import { certificateState } from "./served.js";
 import { address } from "./view.js";
 
 /**
- * @typedef {{name: string, since: string, service?: string, ns?: string, id?: string}} Server
+ * @typedef {{name: string, since: string, last_seen?: string, service?: string, ns?: string,
+ *   id?: string}} Server
  * @typedef {import("./served.js").Judged & {id: string, ca?: string, role?: string,
  *   project?: string, environment?: string, user?: string, client?: string, instance?: string,
  *   revoked_at?: string, served_by: Server[], served_count: number}} Certificate
@@ -54,12 +55,12 @@ const revoke = (c) =>
   });
 
 /** @type {(s: Server) => HTMLElement} */
-const serverRow = ({ name, service, ns, since: from }) =>
+const serverRow = ({ name, service, ns, since: from, last_seen: seen }) =>
   h(
     "li",
     {},
     service ? link(name, address("services", { service, ns }), "cut grow") : cut(name, "grow"),
-    hint("for ", since(from, "")),
+    seen ? hint("last seen ", since(seen)) : hint("for ", since(from, "")),
   );
 
 /** @param {Certificate} c */

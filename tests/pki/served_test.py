@@ -3,6 +3,7 @@ import datetime
 import http.server
 import ssl
 import threading
+import time
 from typing import Any
 
 from lib.agent import Agent
@@ -106,7 +107,7 @@ class ServedTest(Case):
 
     def findings(self, client: Any = None) -> list[str]:
         return [f["title"] for f in (client or self.viewer).get("doctor")["findings"]
-                if "serves a certificate" in f["title"] or "The CA " in f["title"]]
+                if " a certificate that " in f["title"] or "The CA " in f["title"]]
 
     def metrics(self) -> str:
         return self.root.expect(200, "GET", "/metrics").text
@@ -232,6 +233,37 @@ class ServedTest(Case):
         for who in "abc":
             report(204, who, "")
         self.assertEqual(self.served(), [])
+
+    def report(self, client: str, instance: str, pem: str, ttl_s: int = 5) -> None:
+        rest = self.app.using(headers={"X-Confman-Client": f"{client}; instance={instance}"})
+        rest.expect(204, "PUT", "certificates/served", dict(certificate=pem, ttl_s=ttl_s))
+        if pem:
+            self.addCleanup(self.report, client, instance, "")
+
+    def test_a_silent_process_is_named_until_a_successor_reports(self) -> None:
+        expired, fresh = self.foreign("0e", 100, -1)["certificate"], self.issue()["certificate"]
+
+        def silent() -> list[str]:
+            return sorted(s["client"] for c in self.served() for s in c["served_by"]
+                          if "last_seen" in s)
+        for crashed in "ab":    # Replicas run side by side, which shows in whole seconds.
+            second = int(time.time())
+            wait_until(lambda: int(time.time()) > second, SECONDS, "the next second")
+            for replica in "ab":
+                self.report("replicas", replica, expired)
+            self.report("crashes", crashed, expired)
+        wait_until(lambda: len(silent()) == 4, SECONDS, "all have fallen silent")
+        self.assertRegex(self.findings()[0], "^The instance shop/prod/crashes/a was last seen on "
+                         "2.* UTC, serving a certificate that expired on 2")
+        self.assertIn("shop/prod/replicas/b (last seen 2", self.node.cli.using(
+            token=self.shop.tokens["prod"]).must("certificate", "list"))
+        self.report("crashes", "e", fresh, 900)
+        self.assertEqual(silent(), ["replicas"] * 2)
+        for _ in range(2):
+            self.report("replicas", "c", fresh, 900)
+            self.assertEqual((silent(), len(self.findings())), (["replicas"], 1))
+        self.report("replicas", "d", fresh, 900)
+        self.assertEqual((silent(), self.findings()), ([], []))
 
     def test_an_instance_reports_what_it_serves(self) -> None:
         issued = self.issue()

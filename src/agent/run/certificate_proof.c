@@ -129,7 +129,7 @@ static void set_overdue(struct certificate *c, const char *problem)
     running_report(c->r);
 }
 
-/* The report of a service's instance ends with it. Any other expires unless it is repeated. */
+/* The report of a service's instance ends with it. Any other is repeated. */
 static void report_sighting(struct certificate *c, struct span pem, struct arena *arena)
 {
     const char *id = service_registration_id(c->r->served, arena);

@@ -242,16 +242,21 @@ static void check_sighting(void *context, const struct sighting *s)
     map_set(&x->counts, owner, (void *)(count + 1));
     x->named++;
     const char *end = format_time(s->until_s, r->arena);
+    bool is_silent = served_is_silent(x->node, s);
+    const char *serves = is_silent ? arena_format(r->arena, "was last seen on %s, serving",
+                                                  format_time(s->seen_s, r->arena))
+                                   : "serves";
     struct doctor_finding *f =
         doctor_add(r, DOCTOR_SERVICES, state == SERVED_EXPIRING ? DOCTOR_WARNING : DOCTOR_ERROR,
-                   NULL, "The instance %.*s serves a certificate that %s%s", SPAN_ARG(who),
+                   NULL, "The instance %.*s %s a certificate that %s%s", SPAN_ARG(who), serves,
                    state == SERVED_REVOKED   ? "is revoked"
                    : state == SERVED_EXPIRED ? "expired on "
                                              : "expires on ",
                    state == SERVED_REVOKED ? "" : end);
-    f->action = arena_format(r->arena,
-                             "Renew it, and make the program load the new one. Its serial number "
-                             "is %.*s; see confman certificate list",
+    f->action = arena_format(r->arena, "%s serial number is %.*s; see confman certificate list",
+                             is_silent ? "It has stopped reporting. If it still runs, check its "
+                                         "key and its connection, and restart it. The certificate's"
+                                       : "Renew it, and make the program load the new one. Its",
                              SPAN_ARG(s->serial));
     f->workload = f->urgent = true;
     f->subject = who;

@@ -96,6 +96,8 @@ static void write_use(struct listing *l, const struct group *g, enum served_stat
         jsonw_object(w);
         jsonw_put_text(w, "name", served_by(&x->is, l->arena));
         jsonw_put_time(w, "since", x->is.since_s * 1000);
+        if (served_is_silent(l->query->node, &x->is))
+            jsonw_put_time(w, "last_seen", x->is.seen_s * 1000);
         jsonw_put_text_if_set(w, "ns", x->is.place.ns);
         jsonw_put_text_if_set(w, "service", x->is.place.service);
         jsonw_put_text_if_set(w, "id", x->is.place.id);

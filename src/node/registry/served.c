@@ -13,7 +13,7 @@
 #define PROCESSES "confman/pki/seen/p/"
 #define PEM_BEGIN "-----BEGIN CERTIFICATE-----"
 #define TEXTS(X) X(serial) X(issuer) X(record) X(project) X(environment) X(client) X(instance)
-#define TIMES(X) X(from_s) X(until_s) X(issued_s) X(since_s) X(ends_s)
+#define TIMES(X) X(from_s) X(until_s) X(issued_s) X(since_s) X(ends_s) X(seen_s) X(began_s)
 
 enum {
     FORMAT = 1,
@@ -22,6 +22,8 @@ enum {
     SERIES_BYTES = 16 << 10,
     /* A record can arrive after its certificate is seen, so it is looked for this long. */
     RECORD_WAIT_S = 600,
+    SILENT_KEPT_S = 86400,
+    PREDECESSORS_PER_REPORT = 32,
 };
 #define TIME_MAX INT64_C(253402300799) /* the end of the year 9999 */
 
@@ -115,6 +117,49 @@ static bool read_certificate(struct span pem, struct arena *arena, struct sighti
     return true;
 }
 
+bool served_is_silent(const struct node *n, const struct sighting *s)
+{
+    return s->ends_s && s->ends_s <= now_s(n);
+}
+
+/* Returns the silent process that was the last to report before `began_s`, or NULL. One that has
+ * run between the two may yet fall silent, and must then be the first to go. */
+static struct sighting *find_predecessor(struct node *n, struct sighting *all, size_t count,
+                                         int64_t began_s)
+{
+    struct sighting *last = NULL;
+    for (struct sighting *x = all; x < all + count; x++)
+        if (served_is_silent(n, x) && x->seen_s <= began_s && (!last || x->seen_s > last->seen_s))
+            last = x;
+    for (const struct sighting *x = all; last && x < all + count; x++)
+        if (x->ends_s > now_s(n) && x->seen_s <= began_s && x->began_s >= last->seen_s)
+            return NULL;
+    return last;
+}
+
+/* A process takes the place of a silent one of its client, and of that one's predecessors. So it
+ * ends a whole series of crashes, but only one of several replicas that ran side by side. */
+static void replace_predecessors(struct node *n, struct sighting *s, struct txn *t)
+{
+    struct span client = span_of(s->key.data, s->key.len - s->instance.len);
+    struct kv_range range = { .key = client, .range_end = kv_prefix_end(client, t->arena) };
+    struct kv_range_result found;
+    size_t count = 0;
+    if (kv_range(n->machine.kv, &range, t->arena, &found) != ERR_OK)
+        return;
+    struct sighting *all = ARENA_ARRAY(t->arena, struct sighting, found.n + 1), *x;
+    for (size_t i = 0; i < found.n; i++)
+        count +=
+            decode(found.items[i], t->arena, &all[count]) && !span_equal(all[count].key, s->key);
+    for (int i = 0;
+         i < PREDECESSORS_PER_REPORT && (x = find_predecessor(n, all, count, s->began_s)); i++) {
+        txn_require_unchanged(t, n->machine.kv, x->key);
+        txn_delete(t, x->key, SPAN_NONE);
+        s->began_s = x->began_s;
+        *x = all[--count];
+    }
+}
+
 bool served_plan(struct node *n, struct sighting s, struct span pem, struct txn *t)
 {
     const struct kv_version *v = kv_get(n->machine.kv, s.key, 0);
@@ -127,11 +172,17 @@ bool served_plan(struct node *n, struct sighting s, struct span pem, struct txn 
         txn_delete(t, s.key, SPAN_NONE);
     if (!pem.len)
         return true;
-    if (decode(v, t->arena, &was) && was.hash == s.hash) {
+    bool is_known = decode(v, t->arena, &was);
+    if (is_known && was.hash == s.hash) {
         was.ends_s = s.ends_s;
         s = was;
     } else if (!read_certificate(pem, t->arena, &s)) {
         return false;
+    }
+    if (s.ends_s) {
+        s.seen_s = now_s(n);
+        s.began_s = is_known ? was.began_s : s.seen_s;
+        replace_predecessors(n, &s, t);
     }
     /* Anybody can make a certificate with a record's serial number. */
     if (!s.record.len && now_s(n) < s.since_s + RECORD_WAIT_S &&
@@ -184,7 +235,8 @@ static bool is_live(struct node *n, const struct sighting *s, struct arena *aren
     const struct catalog_instance *i = s->ends_s ? NULL : find_instance(n, s);
     struct catalog_record r;
     if (!i)
-        return s->ends_s > now_s(n);
+        return s->ends_s &&
+               (s->until_s > s->ends_s ? s->until_s : s->ends_s) + SILENT_KEPT_S > now_s(n);
     catalog_read_instance_record(i, arena, &r);
     for (size_t k = 0; k <= r.n_checks; k++)
         if (span_equal(s->key, served_key(kv_key(i->record), k ? &r.checks[k - 1] : NULL, arena)))

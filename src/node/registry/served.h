@@ -3,7 +3,8 @@
  * A sighting is what the last TLS handshake of a health check, or a program's own report, has
  * shown. It has its own key below KEYS_PKI_SEEN, so a change wakes no watcher of services, and it
  * stays in its region. Its texts are printable ASCII. The leader deletes it after its instance or
- * check has gone; that of a process without an instance lasts as long as its report said. */
+ * check has gone. A process without an instance is silent once its report has run out. It may still
+ * serve, so it is kept until a successor reports, or until a day after the certificate's end. */
 #pragma once
 #include "node/pki/pki.h"
 #include "node/registry/registry.h"
@@ -40,6 +41,7 @@ struct sighting {
     struct catalog_key_parts place;
     struct span project, environment, client, instance;
     int64_t ends_s;
+    int64_t seen_s, began_s; /* its last report, and the first of it or of its predecessors */
 };
 
 /* Identifies the first certificate of a PEM text, however its lines are broken. */
@@ -61,6 +63,7 @@ void served_each(struct node *n, void (*visit)(void *context, const struct sight
 bool served_ends_soon(struct node *n, int64_t start_s, int64_t until_s, int days);
 bool served_ca_ends_soon(struct node *n, const struct pki_ca *ca);
 enum served_state served_judge(struct node *n, const struct sighting *s, struct arena *arena);
+bool served_is_silent(const struct node *n, const struct sighting *s);
 /* Who serves it, for people. */
 struct span served_by(const struct sighting *s, struct arena *arena);
 bool served_may_see(const struct call_request *request, const struct sighting *s);

@@ -21,8 +21,12 @@ static void certificate_cells(struct table *t, const json_t *certificate)
     table_add_list_cell(t, json_object_get(certificate, "names"));
     struct buf *b = table_add_cell_buffer(t);
     buf_text(b, jsonr_get_bool(certificate, "outdated") ? "still " : "");
-    for (size_t i = 0; i < json_array_size(servers) && i < SERVERS_SHOWN; i++, more--)
-        buf_format(b, "%s%s", i ? ", " : "", jsonr_get_string(json_array_get(servers, i), "name"));
+    for (size_t i = 0; i < json_array_size(servers) && i < SERVERS_SHOWN; i++, more--) {
+        const json_t *server = json_array_get(servers, i);
+        buf_format(b, "%s%s", i ? ", " : "", jsonr_get_string(server, "name"));
+        if (json_object_get(server, "last_seen"))
+            buf_format(b, " (last seen %s)", jsonr_get_string(server, "last_seen"));
+    }
     if (more > 0)
         buf_format(b, " and %lld more", more);
 }
