@@ -124,6 +124,17 @@ class BrokenReloadTest(Case):
         self.stop(process)
         self.assertEqual([c["served_by"] for c in self.records().values()], [[], []])
 
+    def test_a_refused_renewal_shows_its_cause_until_it_works_again(self) -> None:
+        self.serve("--certificate-ttl", "6", *HUP)
+        self.delivery("running")
+        self.admin.must("pki", "disallow", self.name, "--project", "shop", "-e", "prod")
+        shown = self.delivery("needs_restart", "expired, and a restart would not renew it: ")
+        cause = shown["restart"].partition("renew it: ")[2]
+        self.assertTrue(cause and cause in self.log.read_text(), shown)
+        self.assertIn(cause[:30], self.admin.must("deliveries", "--client", self.name))
+        self.allow()
+        self.delivery("running")
+
     def test_a_sidecar_repeats_a_failed_command_and_claims_no_sighting(self) -> None:
         self.start(*SHORT, "--on-change", "exec:test ! -e broken && cp -L tls/cert.pem loaded")
         loaded = self.folder / "loaded"

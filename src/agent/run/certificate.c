@@ -168,6 +168,7 @@ static void load(struct certificate *c, struct arena *arena)
         int64_t percent = 45 + (int64_t)(strtoull(c->serial + facts.serial.len / 2, NULL, 16) % 11);
         c->renew_ms = c->issued_ms + (c->until_ms - c->issued_ms) / 100 * percent;
         c->is_revoked = false;
+        c->unrenewed[0] = 0;
         c->retry_gap_ms = 0;
     }
     x509_signer_close(pair);
@@ -198,13 +199,21 @@ static int take_renewal(struct certificate *c)
         cli_error(EXIT_DONE, "run: certificate %s expires %s", c->serial,
                   jsonr_get_string(issued, "expires"));
     } else {
+        const char *cause = issued ? "it cannot be written" : v->error.text;
+        if (c->is_revoked || c->until_ms - now_ms <= (c->until_ms - c->issued_ms) / 3)
+            snprintf(c->unrenewed, sizeof(c->unrenewed),
+                     "its certificate %s, and a restart would not renew it: %.300s",
+                     c->is_revoked           ? "is revoked"
+                     : now_ms >= c->until_ms ? "has expired"
+                                             : "expires soon",
+                     cause);
         cli_error(status, "run: no new certificate%s: %s",
                   !c->serial[0]   ? ""
                   : c->is_revoked ? ", and the current one is revoked"
                   : left_s <= 0   ? ", and the current one has expired"
                                 : arena_format(&v->arena, ", and the current one expires in %lld s",
                                                (long long)left_s),
-                  issued ? "it cannot be written" : v->error.text);
+                  cause);
     }
     json_decref(issued);
     return status;
@@ -213,12 +222,15 @@ static int take_renewal(struct certificate *c)
 static void finish_visit(struct certificate *c)
 {
     const struct confman_error *e = &c->visit->report_error;
+    bool was_unrenewed = c->unrenewed[0];
     if (e->code != CONFMAN_OK)
         c->report_ms = 0;
     if (e->code == CONFMAN_INVALID || e->code == CONFMAN_DENIED)
         cli_error(EXIT_DONE, "run: the served certificate is not reported: %s", e->text);
     if (c->visit->renews && take_renewal(c) == EXIT_DONE)
         certificate_on_written(c);
+    if (was_unrenewed || c->unrenewed[0])
+        running_report(c->r);
     close_visit(c);
 }
 

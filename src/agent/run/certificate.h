@@ -19,6 +19,7 @@ struct certificate {
     int64_t issued_ms, until_ms, renew_ms;
     struct buf trust;
     bool is_revoked;
+    char unrenewed[PROBLEM_TEXT]; /* why an overdue renewal fails; otherwise empty */
     int64_t check_ms, retry_gap_ms;
     struct worker *worker;
     struct visit *visit; /* the requests that are under way, or their result; otherwise NULL */

@@ -115,6 +115,10 @@ void certificate_on_start(struct certificate *c)
 bool certificate_is_settled(const struct certificate *c, const char **problem)
 {
     *problem = c && (c->proof == PROOF_AWAITED || c->proof == PROOF_OVERDUE) ? c->problem : NULL;
+    if (c && c->unrenewed[0]) {
+        *problem = c->unrenewed;
+        return true;
+    }
     /* A renewal that is on time must not put a rollout on hold, so it reports nothing meanwhile. */
     return !c || (c->proof != PROOF_STARTING && !(c->proof == PROOF_AWAITED && c->r->now.staged));
 }

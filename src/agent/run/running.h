@@ -86,7 +86,7 @@ void certificate_close(struct certificate *c);
 void certificate_on_start(struct certificate *c); /* of the program */
 void certificate_on_reload_ended(struct certificate *c, int status);
 /* False while nothing is to be reported, as before the first handshake. *problem is a sentence if
- * the program does not serve the current certificate, or NULL. */
+ * the program does not serve the current certificate or its renewal is overdue, or NULL. */
 bool certificate_is_settled(const struct certificate *c, const char **problem);
 
 /* ---- refresh.c ---- */
