@@ -176,8 +176,21 @@ class ServedTest(Case):
         self.assertEqual(self.findings(), [])
         self.app.post("certificates/%s/revoke" % old["serial"], None)
         self.assertEqual((self.served()[0]["state"], self.shown()[0]["state"]), ("revoked",) * 2)
-        self.assertEqual(self.findings(),
-                         [f"The instance {instance} serves a certificate that is revoked"])
+        self.assertEqual(self.findings(), [])
+
+    def test_a_revoked_certificate_is_a_problem_after_a_grace(self) -> None:
+        issued = self.issue(ttl_s=40)
+        self.report("web", "a", issued["certificate"], 900)
+        self.app.post("certificates/%s/revoke" % issued["serial"], None)
+        self.assertEqual(wait_until(self.findings, SECONDS, "the end of the grace"),
+                         ["The instance shop/prod/web/a serves a certificate that is revoked"])
+
+    def test_an_expired_ca_is_an_error(self) -> None:
+        self.root.expect(201, "PUT", "pki/ended", dict(ttl_s=1))
+        self.addCleanup(self.root.delete, "pki/ended")
+        (found,) = wait_until(lambda: [f for f in self.root.get("doctor")["findings"] if
+                                       "The CA ended expired on 2" in f["title"]], SECONDS, "it")
+        self.assertEqual(found["severity"], "error")
 
     def test_replicas_without_an_instance_do_not_outdate_each_other(self) -> None:
         old = self.issue()

@@ -226,9 +226,9 @@ static void check_sighting(void *context, const struct sighting *s)
 {
     struct served_search *x = context;
     struct doctor_report *r = x->report;
-    enum served_state state = served_judge(x->node, s, r->arena);
-    if (state < SERVED_EXPIRING || (x->request && !served_may_see(x->request, s)))
+    if (!served_is_problem(x->node, s, r->arena) || (x->request && !served_may_see(x->request, s)))
         return;
+    enum served_state state = served_judge(x->node, s, r->arena);
     struct span who = served_by(s, r->arena);
     if (span_equal(who, x->last))
         return;
@@ -286,9 +286,12 @@ void doctor_check_served(struct node *n, const struct call_request *request,
     for (const struct pki_ca *ca = NULL; r->cluster->for_root && (ca = pki_next_ca(n, ca));) {
         if (!served_ca_ends_soon(n, ca))
             continue;
-        struct doctor_finding *f = doctor_add(
-            r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, NULL, "The CA %.*s is valid only until %s",
-            SPAN_ARG(ca->name), format_time(ca->issuers->until_s, r->arena));
+        bool has_expired = ca->issuers->until_s < loop_wall_ms(n->loop) / 1000;
+        struct doctor_finding *f =
+            doctor_add(r, DOCTOR_CERTIFICATES, has_expired ? DOCTOR_ERROR : DOCTOR_WARNING, NULL,
+                       "The CA %.*s %s %s", SPAN_ARG(ca->name),
+                       has_expired ? "expired on" : "is valid only until",
+                       format_time(ca->issuers->until_s, r->arena));
         f->action = arena_format(r->arena, "To give it a new key: confman pki replace %s",
                                  quote(ca->name, r->arena));
         f->subject = arena_copy(r->arena, ca->name);

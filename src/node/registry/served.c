@@ -23,6 +23,9 @@ enum {
     /* A record can arrive after its certificate is seen, so it is looked for this long. */
     RECORD_WAIT_S = 600,
     SILENT_KEPT_S = 86400,
+    /* After a revocation: the least, plus a tenth of the lifetime, up to the most. */
+    GRACE_MIN_S = 5,
+    GRACE_MAX_S = 90,
     PREDECESSORS_PER_REPORT = 32,
 };
 #define TIME_MAX INT64_C(253402300799) /* the end of the year 9999 */
@@ -273,14 +276,29 @@ bool served_ca_ends_soon(struct node *n, const struct pki_ca *ca)
            served_ends_soon(n, ca->issuers->from_s, ca->issuers->until_s, SERVED_CA_SOON_DAYS);
 }
 
+static const struct kv_version *find_revocation(struct node *n, const struct sighting *s,
+                                                struct arena *arena)
+{
+    struct span key =
+        ARENA_JOIN(arena, keys_prefix(KEYS_PKI_REVOKED), s->record, SPAN("/"), s->serial);
+    return s->record.len ? kv_get(n->machine.kv, key, 0) : NULL;
+}
+
+bool served_is_problem(struct node *n, const struct sighting *s, struct arena *arena)
+{
+    const struct kv_version *revocation = find_revocation(n, s, arena);
+    int64_t grace_s = GRACE_MIN_S + (s->until_s - s->issued_s) / 10;
+    return s->until_s < now_s(n) ||
+           served_ends_soon(n, s->issued_s, s->until_s, SERVED_SOON_DAYS) ||
+           (revocation && now_s(n) - kv_updated_ms(revocation) / 1000 >=
+                              (grace_s < GRACE_MAX_S ? grace_s : GRACE_MAX_S));
+}
+
 enum served_state served_judge(struct node *n, const struct sighting *s, struct arena *arena)
 {
     if (s->until_s < now_s(n))
         return SERVED_EXPIRED;
-    if (s->record.len &&
-        kv_get(n->machine.kv,
-               ARENA_JOIN(arena, keys_prefix(KEYS_PKI_REVOKED), s->record, SPAN("/"), s->serial),
-               0))
+    if (find_revocation(n, s, arena))
         return SERVED_REVOKED;
     return served_ends_soon(n, s->issued_s, s->until_s, SERVED_SOON_DAYS) ? SERVED_EXPIRING
                                                                           : SERVED_CURRENT;
@@ -338,9 +356,8 @@ void served_write_of_instance(void *request, struct jsonw *w, const struct catal
 
 static void count_problem(struct node *n, const struct sighting *s, struct problems *p)
 {
-    enum served_state state = served_judge(n, s, &n->turn);
     struct buf line;
-    if (state < SERVED_EXPIRING)
+    if (!served_is_problem(n, s, &n->turn))
         return;
     p->count++;
     p->hash += siphash((struct siphash_key){ 0, 0 }, s->key, SPAN_NONE);
@@ -349,7 +366,7 @@ static void count_problem(struct node *n, const struct sighting *s, struct probl
     buf_open(&line, &n->alloc);
     buf_text(&line, "confman_served_certificate_problem{served_by=");
     jdoc_write_text(served_by(s, &n->turn), &line);
-    buf_format(&line, ",state=\"%s\"} 1\n", served_states[state]);
+    buf_format(&line, ",state=\"%s\"} 1\n", served_states[served_judge(n, s, &n->turn)]);
     if (!span_contains(buf_all(&p->series), buf_all(&line)))
         buf_span(&p->series, buf_all(&line));
     buf_close(&line);

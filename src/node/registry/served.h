@@ -18,7 +18,7 @@ enum {
     SERVED_LISTED_MAX = 100,     /* who serve one certificate */
 };
 
-/* The states from SERVED_EXPIRING on are problems. */
+/* The states from SERVED_EXPIRING on can be problems. */
 enum served_state {
     SERVED_CURRENT,
     SERVED_RENEWED,
@@ -63,6 +63,8 @@ void served_each(struct node *n, void (*visit)(void *context, const struct sight
 bool served_ends_soon(struct node *n, int64_t start_s, int64_t until_s, int days);
 bool served_ca_ends_soon(struct node *n, const struct pki_ca *ca);
 enum served_state served_judge(struct node *n, const struct sighting *s, struct arena *arena);
+/* A revocation becomes a problem only after a grace, in which `confman run` replaces it. */
+bool served_is_problem(struct node *n, const struct sighting *s, struct arena *arena);
 bool served_is_silent(const struct node *n, const struct sighting *s);
 /* Who serves it, for people. */
 struct span served_by(const struct sighting *s, struct arena *arena);
