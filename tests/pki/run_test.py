@@ -181,6 +181,19 @@ class StartTest(Case):
         self.assertIn("slash",
                       self.cli.expect(1, "certificate", "acme", "--ca", self.name).stderr)
 
+    def test_the_cron_job_of_the_manual_reloads_once_for_each_certificate(self) -> None:
+        manual = pathlib.Path(__file__).parents[2] / "docs/secrets/certificates.md"
+        line, = (x for x in manual.read_text().splitlines() if x.startswith("cmp "))
+
+        def reloads(status: int = 0) -> bool:
+            self.cli.must(*self.words("--once"))
+            done = subprocess.run(["sh", "-c", "nginx() { echo; return %d; }; %s" % (status, line)],
+                                  cwd=self.folder, capture_output=True, check=False)
+            return bool(done.stdout)
+        self.assertEqual([reloads(), reloads()], [True, False])
+        self.cli.must("certificate", "revoke", self.written())
+        self.assertEqual([reloads(1), reloads(), reloads()], [True, True, False])
+
     def test_it_starts_when_no_server_answers(self) -> None:
         trust, nobody = self.trust(), "127.0.0.1:%d" % free_port()
         self.assertEqual(self.serve("--timeout", "1", endpoint=nobody).wait(SECONDS), 3)
