@@ -178,6 +178,12 @@ class ServedTest(Case):
         self.assertEqual((self.served()[0]["state"], self.shown()[0]["state"]), ("revoked",) * 2)
         self.assertEqual(self.findings(), [])
 
+    def test_only_the_last_of_a_quick_series_is_current(self) -> None:
+        app, self.app = self.app, self.app.using(headers={"X-Confman-Client": "q; instance=1"})
+        serials = [self.issue()["serial"] for _ in range(4)]
+        states = {c["serial"]: c["state"] for c in app.get("certificates")["certificates"]}
+        self.assertEqual([states[s] for s in serials], ["renewed"] * 3 + ["current"])
+
     def test_a_revoked_certificate_is_a_problem_after_a_grace(self) -> None:
         issued = self.issue(ttl_s=40)
         self.report("web", "a", issued["certificate"], 900)

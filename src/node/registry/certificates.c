@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "core/keys/keys.h"
 #include "core/project/plan.h"
 #include "core/rollout/rollout.h"
 #include "node/call/rest/project_key.h"
@@ -131,6 +132,17 @@ static uint64_t lineage_of(const struct pki_certificate *r)
     return hash_bytes(r->project, hash_bytes(r->environment, hash));
 }
 
+/* Rises with the time of issue and, within one second, with the record's revision. */
+static intptr_t order_of(const struct listing *l, const struct pki_certificate *r)
+{
+    enum { REVISIONS = 1 << 24 };
+    struct span key = ARENA_JOIN(l->arena, keys_prefix(KEYS_PKI_CERT), r->store, SPAN("/"), r->role,
+                                 SPAN("/"), r->serial);
+    const struct kv_version *v = kv_get(l->query->node->machine.kv, key, 0);
+    return (intptr_t)((uint64_t)r->issued_s * REVISIONS +
+                      (v ? (uint64_t)v->mod_revision % REVISIONS : 0));
+}
+
 static bool list_record(void *context, const struct pki_certificate *r)
 {
     struct listing *l = context;
@@ -143,16 +155,16 @@ static bool list_record(void *context, const struct pki_certificate *r)
     if (!l->is_shown)
         return true;
     struct group *g = l->first ? map_get(&l->groups, served_hash(r->certificate, l->arena)) : NULL;
-    int64_t newest_s = (intptr_t)map_get(&l->newest, lineage_of(r));
+    intptr_t newest = (intptr_t)map_get(&l->newest, lineage_of(r)), order = order_of(l, r);
     if (g)
         g->has_record = true;
-    if (r->issued_s > newest_s && !r->revoked_s)
-        map_set(&l->newest, lineage_of(r), (void *)(intptr_t)r->issued_s);
+    if (order > newest && !r->revoked_s)
+        map_set(&l->newest, lineage_of(r), (void *)order);
     if (!begin_item(l, r->serial))
         return !l->err;
     bool ends = served_ends_soon(q->node, r->issued_s, r->until_s, SERVED_SOON_DAYS);
     /* Without an instance, the newer one may be that of another replica. */
-    bool is_renewed = r->issued_s < newest_s && !(g && (ends || !r->instance.len));
+    bool is_renewed = order < newest && !(g && (ends || !r->instance.len));
     pki_write_certificate(l->json, q->node, l->ca->name, r);
     write_use(l, g,
               r->revoked_s ? SERVED_REVOKED
