@@ -1,6 +1,7 @@
 """Which certificate an instance serves, and who is told when it must be replaced."""
 import datetime
 import http.server
+import re
 import ssl
 import threading
 import time
@@ -107,7 +108,7 @@ class ServedTest(Case):
 
     def findings(self, client: Any = None) -> list[str]:
         return [f["title"] for f in (client or self.viewer).get("doctor")["findings"]
-                if " a certificate that " in f["title"] or "The CA " in f["title"]]
+                if re.search("serv(es|ing) a certificate|The CA ", f["title"])]
 
     def metrics(self) -> str:
         return self.root.expect(200, "GET", "/metrics").text
@@ -185,6 +186,7 @@ class ServedTest(Case):
         self.assertEqual([states[s] for s in serials], ["renewed"] * 3 + ["current"])
 
     def test_a_revoked_certificate_is_a_problem_after_a_grace(self) -> None:
+        self.report("web", "expires-first", self.issue(ttl_s=40)["certificate"], 900)
         issued = self.issue(ttl_s=40)
         self.report("web", "a", issued["certificate"], 900)
         self.app.post("certificates/%s/revoke" % issued["serial"], None)
