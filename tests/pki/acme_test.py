@@ -103,7 +103,8 @@ class AcmeTest(ProjectTest):
                                         if record["serial"] in x and x[-1] == "\n"), None),
                           60, "the audit record is written")
         told_of = set(map(str, json.loads(line).values()))
-        self.assertLessEqual({"acme", "service:shop--prod"}, told_of)
+        self.assertLessEqual({"acme", "service:shop--prod", "certificate.issue"}, told_of)
+        self.assertEqual(json.loads(line)["names"], record["names"])
 
     def test_each_kind_of_account_key(self) -> None:
         for algorithm in ("RS256", "ES384", "EdDSA"):

@@ -251,9 +251,24 @@ class IssueTest(Case):
         self.assertEqual(events(self.shop.rest["viewer"]), events(self.root)[:2])
         self.assertEqual(events(self.root, "?project=shop"), events(self.root)[:2])
         self.assertEqual(events(self.billing.rest["owner"]), [])
-        owner = self.shop.rest["owner"]
-        wait_until(lambda: len([r for r in owner.get("audit?project=shop&limit=1000")["items"]
-                                if serial in json.dumps(r)]) == 2, SECONDS, "both are audited")
+        owner, other = self.shop.rest["owner"], self.host + ".org"
+        body = dict(csr=self.openssl.request(self.host, "DNS:" + other)[0])
+        self.app.expect(422, "POST", "certificates", body)
+        self.vault().expect(400, "POST", self.name + "/sign/shop--prod", body)
+        self.shop.rest["viewer"].expect(403, "POST", "certificates/%s/revoke" % serial)
+
+        def audited(client: RestClient, query: str) -> list[Any]:
+            return list(client.get("audit?%s&prefix=%s" % (query, self.host))["items"])
+        wait_until(lambda: len(audited(owner, "project=shop")) == 5, SECONDS, "all are audited")
+        records = audited(owner, "project=shop")
+        self.assertCountEqual([(r["action"], r["result"] == "ok", r["names"]) for r in records], [
+            ("certificate.issue", True, [self.host]), ("certificate.revoke", True, [self.host]),
+            *[("certificate.issue", False, [self.host, other])] * 2,
+            ("certificate.revoke", False, [self.host])])
+        said = " certificate %s/shop--prod/%s in prod for %s" % (self.name, serial, self.host)
+        self.assertCountEqual([r["summary"].split(" ", 1)[1] for r in records
+                               if r["result"] == "ok"], ["issued" + said, "revoked" + said])
+        self.assertEqual(audited(self.billing.rest["owner"], "project=billing"), [])
 
 
 class CaTest(Case):

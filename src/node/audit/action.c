@@ -481,6 +481,18 @@ void action_of_keys(struct action *a, const struct call *call, bool proposed)
                                                 span_text(verb_of_keys(a, rest))));
 }
 
+void action_of_certificate(struct action *a, const struct audit_certificate *c)
+{
+    struct span environment = SPAN_NONE, project = project_split_grant_name(c->role, &environment);
+    struct span name = ARENA_JOIN(a->arena, c->store, span_text(c->store.len ? "/" : ""), c->role,
+                                  span_text(c->serial.len ? "/" : ""), c->serial);
+    a->n = 0;
+    a->range = false;
+    add_object(a, "certificate", name, project.len ? environment : SPAN_NONE, project);
+    a->id = c->revokes ? "certificate.revoke" : "certificate.issue";
+    a->certified = c->names;
+}
+
 void action_of_request(struct action *a, const struct call *call, const struct request *r,
                        bool proposed)
 {

@@ -1,6 +1,7 @@
 /* action: what an audit record stands for, in the words that users know. */
 #pragma once
 #include "node/audit/audit.h"
+#include "node/audit/certificate.h"
 
 enum {
     AUDIT_OBJECTS_MAX = KV_OPS_MAX, /* names listed in one record */
@@ -23,8 +24,9 @@ struct action {
     struct span emergency;          /* the reason of an emergency change */
     struct span author, *approvers; /* of the draft */
     size_t n_approvers;
-    bool step; /* The record is a part of an action that has another record. */
-    bool raw;  /* A client chose the keys, so the server's records mean nothing. */
+    struct cert_list certified; /* the names of a certificate */
+    bool step;                  /* The record is a part of an action that has another record. */
+    bool raw;                   /* A client chose the keys, so the server's records mean nothing. */
     bool range, vault_login, names_project;
     /* What the keys have shown: the first key of the server's own records, and
      * the new state of a rollout. */
@@ -38,6 +40,7 @@ void action_of_keys(struct action *a, const struct call *call, bool proposed);
 /* Adds the keys of a put, deletion or transaction, and names the action. */
 void action_of_request(struct action *a, const struct call *call, const struct request *r,
                        bool proposed);
+void action_of_certificate(struct action *a, const struct audit_certificate *c);
 /* Names the action of any other request or event, from its field "request". `r` may be NULL. */
 void action_of_name(struct action *a, const char *name, const struct call *call,
                     const struct request *r);

@@ -22,6 +22,7 @@
  * can still be committed if this member is killed, and would then be in no audit log. */
 enum { SLOW_WRITE_MS = 1000 };
 enum { NOTE_BYTES = 256 }; /* The buffers of most records never grow beyond this. */
+enum { CERTIFIED_NAMES_MAX = 101 }; /* a certificate's common name and all its others */
 
 struct audit_note {
     struct proposal_observer note;
@@ -50,6 +51,7 @@ struct call_audit {
     /* The keys that the call writes, as JSON fields; may be NULL. If the write is refused, for
      * example by another region, the record falls back on these keys. */
     const char *keys;
+    struct audit_certificate *certificate; /* may be NULL */
 };
 
 /* ---- attempts ---- */
@@ -77,6 +79,24 @@ void audit_mark_vault_login(struct call *call)
 {
     if (call->node->state.audit)
         audit_of(call)->vault_login = true;
+}
+
+void audit_save_certificate(struct call *call, const struct audit_certificate *c)
+{
+    struct arena *arena = &call->arena;
+    if (!call->node->state.audit)
+        return;
+    size_t n = c->names.n < CERTIFIED_NAMES_MAX ? c->names.n : CERTIFIED_NAMES_MAX;
+    struct span *names = ARENA_ARRAY(arena, struct span, n + 1);
+    for (size_t i = 0; i < n; i++)
+        names[i] = arena_copy(arena, c->names.items[i]);
+    struct audit_certificate *copy = ARENA_NEW(arena, struct audit_certificate);
+    *copy = (struct audit_certificate){ .revokes = c->revokes,
+                                        .store = arena_copy(arena, c->store),
+                                        .role = arena_copy(arena, c->role),
+                                        .serial = arena_copy(arena, c->serial),
+                                        .names = { names, n } };
+    audit_of(call)->certificate = copy;
 }
 
 bool audit_awaits_outcome(const struct call *call)
@@ -225,6 +245,9 @@ static void describe(struct node *n, struct audit_note *note, const struct call 
         action_add_key(&a, key, SPAN_NONE, false);
     else
         a.object = key;
+    const struct audit_certificate *c = call && call->audit ? call->audit->certificate : NULL;
+    if (c && c->serial.len && a.n == 1 && span_contains(a.object, c->serial))
+        action_of_certificate(&a, c);
     note->of_keys = a.id && r && !r->goal;
     note->is_raw_txn = r && r->plain && r->type == REQUEST_TXN;
     if (!a.id)
@@ -783,7 +806,9 @@ static void describe_unproposed(struct call *call, struct audit_note *note, cons
     for (size_t i = 0; i < count && !(call->rest && call->rest->route >= 0); i++)
         if (resources[i].verb != CALL_READ && resources[i].key.len)
             action_add_key(&a, resources[i].key, SPAN_NONE, resources[i].verb == CALL_DELETE);
-    if (r && call->rest->access && call->rest->route >= ROUTE_USERS)
+    if (call->audit && call->audit->certificate)
+        action_of_certificate(&a, call->audit->certificate);
+    else if (r && call->rest->access && call->rest->route >= ROUTE_USERS)
         action_of_name(
             &a, "auth_update", call,
             &(struct request){ .type = REQUEST_AUTH_UPDATE, .goal = &call->rest->access->goal });

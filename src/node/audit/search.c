@@ -86,6 +86,7 @@ static bool is_about(const struct jdoc *line, struct span prefix, struct arena *
            any_starts(jdoc_member(line, SPAN("put")), prefix) ||
            any_starts(jdoc_member(line, SPAN("asked")), prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), prefix) ||
+           any_starts(jdoc_member(line, SPAN("names")), prefix) ||
            span_starts(jdoc_get_text(line, "object"), prefix) ||
            any_starts(jdoc_member(line, SPAN("objects")), prefix) || may_omit(line, prefix);
 }
@@ -113,7 +114,8 @@ static bool has_prefix(const struct audit_query *q, const struct jdoc *line, str
     struct span rest = q->prefix;
     return is_about(line, q->prefix, arena) ||
            (q->project.len && span_equal(span_cut(&rest, '/'), q->project) &&
-            has_short_name(line, q->project, rest));
+            (has_short_name(line, q->project, rest) ||
+             any_starts(jdoc_member(line, SPAN("names")), rest)));
 }
 
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)

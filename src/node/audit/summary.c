@@ -8,6 +8,8 @@
 #include "core/project/project.h"
 #include "node/call/call.h"
 
+enum { NAMES_SAID = 5 }; /* of a certificate, in the sentence */
+
 /* Returns the word that follows `word` in a list of pairs, or an empty span. */
 static struct span look_up(const char *pairs, struct span word)
 {
@@ -203,6 +205,10 @@ static void put_rest(struct buf *b, const struct action *a, struct span noun, st
         put_objects(b, a, noun, object);
     }
     put_text(b, a->tail, AUDIT_KEY_BYTES_MAX, "\\");
+    for (size_t i = 0; i < a->certified.n && i < NAMES_SAID; i++)
+        put_after(b, i ? ", " : " for ", a->certified.items[i]);
+    if (a->certified.n > NAMES_SAID)
+        buf_format(b, " and %zu more", a->certified.n - NAMES_SAID);
     put_after(b, " in an emergency: ", a->emergency);
     put_after(b, ", proposed by ", a->author);
     for (size_t i = 0; i < a->n_approvers; i++)
@@ -223,6 +229,7 @@ void summary_set(struct summary *s, const struct action *a)
                  a->n < AUDIT_OBJECTS_MAX ? a->n : AUDIT_OBJECTS_MAX);
     if (a->n > AUDIT_OBJECTS_MAX && strcmp(a->kind, "key") != 0)
         put_list(b, ",\"more_objects\":[\"", a->unlisted, 2);
+    put_list(b, ",\"names\":[\"", a->certified.items, a->certified.n);
     put_field(b, ",\"environment\":\"", a->environment);
     if (a->project.len && (a->names_project || project_exists(a->kv, a->project)))
         put_field(b, ",\"project\":\"", a->project);

@@ -2,6 +2,7 @@
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/project/project.h"
+#include "node/audit/certificate.h"
 #include "node/pki/pki_int.h"
 
 #define ROLE_OF_INTERMEDIATES "~ca" /* No role can have this name. */
@@ -161,6 +162,8 @@ enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const st
     r.mount_ttl_s = w->ca->ttl_s;
     r.mount_max_ttl_s = w->ca->max_ttl_s;
     const char *why = pki_decide(role, &r, &n->turn, out);
+    if (why)
+        pki_audit_order(w, o, csr);
     return why ? PKI_FAIL(w, ERR_CERTIFICATE_REFUSED, "%s", why) : ERR_OK;
 }
 
@@ -219,6 +222,23 @@ static struct cert_list list_names(const struct cert_names *names, struct arena 
     return (struct cert_list){ all, n };
 }
 
+void pki_audit_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr)
+{
+    struct call *call = w->request->call;
+    struct audit_certificate c = {
+        .store = w->ca ? w->ca->store : SPAN_NONE,
+        .role = o->intermediate ? SPAN(ROLE_OF_INTERMEDIATES) : o->role,
+        .names = list_names(csr ? &csr->names : &o->request.names, &call->node->turn),
+    };
+    audit_save_certificate(call, &c);
+}
+
+void pki_audit_record(struct pki_work *w, const struct pki_certificate *c, bool revokes)
+{
+    struct audit_certificate told = { revokes, c->store, c->role, c->serial, c->names };
+    audit_save_certificate(w->request->call, &told);
+}
+
 static enum err check_room(struct pki_work *w, struct span role)
 {
     struct node *n = w->request->call->node;
@@ -272,6 +292,7 @@ static enum err issue(struct pki_work *w, const struct pki_order *o, const struc
                                 .private_key = t->pair.private_key,
                                 .key = t->key };
     n->metrics.pki_signed += !w->request->conflicts && !w->request->call->waiter.dry_run;
+    pki_audit_record(w, &out->record, false);
     return pki_put_certificate(w, &out->record);
 }
 
@@ -289,6 +310,8 @@ enum err pki_issue(struct pki_work *w, const struct pki_order *order, struct pki
         e = pki_read_csr(w, order->csr, &csr);
     if (e == ERR_OK && !w->waits)
         e = issue(w, order, csr, out);
+    if (e != ERR_OK)
+        pki_audit_order(w, order, w->job->csr_text.len && !w->job->csr_fault ? &w->job->csr : NULL);
     n->metrics.pki_refused += e == ERR_CERTIFICATE_REFUSED;
     return e;
 }

@@ -103,6 +103,9 @@ enum err pki_hold_signer(struct pki_work *w, size_t issuer, struct x509_signer *
 
 /* ---- issue.c, records.c ---- */
 
+/* These tell the audit log what the call is about. w->ca and `csr` may be NULL. */
+void pki_audit_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr);
+void pki_audit_record(struct pki_work *w, const struct pki_certificate *c, bool revokes);
 bool pki_load_cached_role(struct pki_work *w, struct span name, struct pki_role *out);
 enum err pki_put_certificate(struct pki_work *w, const struct pki_certificate *c) MUST_CHECK;
 /* Returns the end of some unexpired certificate of the CA, or 0. It must have this issuer, unless

@@ -161,6 +161,7 @@ void pki_revoke(struct pki_work *w, struct pki_certificate *c)
     struct span key = key_of(KEYS_PKI_REVOKED, c, w->txn->arena);
     struct buf b;
     w->waits = w->commits = false;
+    pki_audit_record(w, c, true);
     if (c->revoked_s)
         return;
     c->revoked_s = pki_now_s(n);

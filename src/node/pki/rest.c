@@ -213,6 +213,25 @@ static enum err read_setup(struct pki_call *c, struct pki_setup *s)
     return c->work.detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
+/* Checks that the CA, or its absence, fits what the request brings. */
+static enum err check_target(struct pki_call *c, enum pki_source source, bool replaces)
+{
+    const struct pki_ca *ca = c->work.ca;
+    struct span name = c->asked->name;
+    if (!ca && replaces)
+        return ERR_CA_NOT_FOUND;
+    if (source == PKI_SIGNED && (!ca || !ca->pending_key.len))
+        return FAIL(c, ca ? ERR_CA_INVALID : ERR_CA_NOT_FOUND,
+                    "no CA named %.*s waits for a certificate; to import a CA, give its key too, "
+                    "with --key-file%s",
+                    SPAN_ARG(name), ca && ca->n_issuers ? " and --replace" : "");
+    if (ca && !replaces && source != PKI_SIGNED && (ca->n_issuers || ca->pending_key.len))
+        return FAIL(c, ERR_CA_EXISTS, "the CA %.*s exists; to give it %s", SPAN_ARG(name),
+                    source == PKI_IMPORTED ? "this key, use confman pki import --replace"
+                                           : "a new key, use confman pki replace");
+    return ERR_OK;
+}
+
 static enum err put_ca(struct pki_call *c)
 {
     struct pki_work *w = &c->work;
@@ -221,20 +240,8 @@ static enum err put_ca(struct pki_call *c)
     bool replaces = jdoc_get_bool(c->asked->body, "replace"), creates = !w->ca;
     conn_mark_sensitive(c->request.call->conn);
     enum err e = read_setup(c, &setup);
-    if (e != ERR_OK)
+    if (e != ERR_OK || (e = check_target(c, setup.source, replaces)))
         return e;
-    if (creates && replaces)
-        return ERR_CA_NOT_FOUND;
-    if (setup.source == PKI_SIGNED && (creates || !w->ca->pending_key.len))
-        return FAIL(c, creates ? ERR_CA_NOT_FOUND : ERR_CA_INVALID,
-                    "no CA named %.*s waits for a certificate; to import a CA, give its key too, "
-                    "with --key-file%s",
-                    SPAN_ARG(fresh.name), !creates && w->ca->n_issuers ? " and --replace" : "");
-    if (!creates && !replaces && setup.source != PKI_SIGNED &&
-        (w->ca->n_issuers || w->ca->pending_key.len))
-        return FAIL(c, ERR_CA_EXISTS, "the CA %.*s exists; to give it %s", SPAN_ARG(fresh.name),
-                    setup.source == PKI_IMPORTED ? "this key, use confman pki import --replace"
-                                                 : "a new key, use confman pki replace");
     w->ca = creates ? &fresh : w->ca;
     if ((creates && (e = add_mount(c, &fresh))) || (e = pki_set_up(w, &setup, &saved)) || w->waits)
         return e;
@@ -479,8 +486,11 @@ static enum err issue(struct pki_call *c)
     const struct x509_csr *csr;
     struct pki_issued issued;
     enum err e = name_grant(c, &o.role);
-    if (e != ERR_OK || (e = pki_read_csr(w, o.csr, &csr)) || w->waits ||
-        (e = choose_ca(c, &o, csr)) || (e = pki_issue(w, &o, &issued)) || w->waits)
+    if (e != ERR_OK || (e = pki_read_csr(w, o.csr, &csr)) || w->waits)
+        return e;
+    if ((e = choose_ca(c, &o, csr)))
+        pki_audit_order(&(struct pki_work){ .request = &c->request }, &o, csr);
+    if (e != ERR_OK || (e = pki_issue(w, &o, &issued)) || w->waits)
         return e;
     struct jsonw *json = respond(c, 201);
     pki_write_certificate(c->json, c->node, w->ca->name, &issued.record);
@@ -537,11 +547,17 @@ static enum err describe(struct call_request *request)
     c->resource =
         (struct call_resource){ .verb = request->credential_optional ? CALL_ANYONE : CALL_USER };
     if (route == ROUTE_CERTIFICATE_REVOKE) {
-        if (pki_find_certificate(c->node, NULL, c->asked->name, c->arena, &r))
+        if (pki_find_certificate(c->node, NULL, c->asked->name, c->arena, &r)) {
             c->resource = pki_permission(kv, r.project, r.environment, c->arena);
+            pki_audit_record(&c->work, &r, true);
+        }
     } else if (route == ROUTE_CERTIFICATES) {
-        if (request->writes && c->project.len && c->environment.len)
+        if (request->writes && c->project.len && c->environment.len) {
+            r = (struct pki_certificate){ .role = pki_grant_name(kv, c->project, c->environment,
+                                                                 &c->node->turn) };
             c->resource = pki_permission(kv, c->project, c->environment, c->arena);
+            pki_audit_record(&c->work, &r, false);
+        }
     } else if (request->writes) {
         c->resource = pki_permission(kv, SPAN_NONE, SPAN_NONE, c->arena);
     }
