@@ -67,6 +67,11 @@ class AcmeTest(ProjectTest):
     def revision(self) -> str:
         return self.root.post("/v3/kv/range", dict(key="AA=="))["header"]["revision"]
 
+    def test_each_account_is_a_holder_of_its_own(self) -> None:
+        for client in self.client, self.client, self.register(self.binding):
+            client.obtain(HOST)
+        self.assertEqual(len({c["instance"] for c in self.records()}), 2)
+
     def test_an_order_leads_to_one_certificate(self) -> None:
         self.allow(wildcards=True, ips=["10.0.0.0/8"])
         end = datetime.datetime.utcnow().replace(microsecond=0) + datetime.timedelta(hours=2)
@@ -98,7 +103,8 @@ class AcmeTest(ProjectTest):
                                         if record["serial"] in x and x[-1] == "\n"), None),
                           60, "the audit record is written")
         told_of = set(map(str, json.loads(line).values()))
-        self.assertLessEqual({"acme", "service:shop--prod"}, told_of)
+        self.assertLessEqual({"acme", "service:shop--prod", "certificate.issue"}, told_of)
+        self.assertEqual(json.loads(line)["names"], record["names"])
 
     def test_each_kind_of_account_key(self) -> None:
         for algorithm in ("RS256", "ES384", "EdDSA"):

@@ -8,6 +8,7 @@ import sys
 from typing import Any
 
 from lib.certificate_runs import SECONDS, RunCase, handshake
+from lib.clock import fake_clock
 from lib.node import free_port
 from lib.pki import Openssl
 
@@ -83,6 +84,18 @@ class RenewalTest(Case):
         self.assertEqual(
             handshake(self.port, self.host, ssl.create_default_context(cadata=new_root)), second)
 
+    def test_it_renews_with_a_wrong_clock_and_after_that_is_set_back(self) -> None:
+        def renewals() -> int:
+            return self.log.read_text().count(" expires ")
+
+        with fake_clock(self.folder) as set_clock:
+            set_clock(-1)
+            self.start("--certificate-ttl", "2", "--on-change", "none", "--", "sleep", "600")
+        self.until(lambda: renewals() >= 2, "a renewal")
+        set_clock(-2)
+        before = renewals()
+        self.until(lambda: renewals() >= before + 2, "further renewals")
+
 
 class BrokenReloadTest(Case):
     def test_it_is_named_until_the_reload_works_again(self) -> None:
@@ -111,6 +124,17 @@ class BrokenReloadTest(Case):
         self.stop(process)
         self.assertEqual([c["served_by"] for c in self.records().values()], [[], []])
 
+    def test_a_refused_renewal_shows_its_cause_until_it_works_again(self) -> None:
+        self.serve("--certificate-ttl", "6", *HUP)
+        self.delivery("running")
+        self.admin.must("pki", "disallow", self.name, "--project", "shop", "-e", "prod")
+        shown = self.delivery("needs_restart", "expired, and a restart would not renew it: ")
+        cause = shown["restart"].partition("renew it: ")[2]
+        self.assertTrue(cause and cause in self.log.read_text(), shown)
+        self.assertIn(cause[:30], self.admin.must("deliveries", "--client", self.name))
+        self.allow()
+        self.delivery("running")
+
     def test_a_sidecar_repeats_a_failed_command_and_claims_no_sighting(self) -> None:
         self.start(*SHORT, "--on-change", "exec:test ! -e broken && cp -L tls/cert.pem loaded")
         loaded = self.folder / "loaded"
@@ -127,6 +151,8 @@ class BrokenReloadTest(Case):
 
 
 class StartTest(Case):
+    args = ("--vault-listen", "127.0.0.1:%d" % free_port())
+
     def test_a_certificate_is_kept_for_the_same_options(self) -> None:
         for _ in range(3):
             self.cli.expect(7, *self.words("--", "sh", "-c", "exit 7"))
@@ -143,6 +169,30 @@ class StartTest(Case):
         self.assertEqual({p.name: p.stat().st_mode & 0o777 for p in self.dir.glob("*.pem")},
                          {"key.pem": 0o640, "both.pem": 0o600, "cert.pem": 0o644,
                           "trust.pem": 0o644})
+
+    def test_a_ca_with_a_slash_in_its_name(self) -> None:
+        vault = self.node.vault_api.using(token=self.root.login("root"))
+        vault.post("sys/remount", {"from": self.name, "to": "team/" + self.name})
+        self.addCleanup(vault.ask, "DELETE", "sys/mounts/team/" + self.name)
+        for _ in range(2):
+            self.cli.must(*self.words("--once"))
+        self.name = "team/" + self.name
+        self.assertEqual(len(self.records()), 1)
+        self.assertIn("slash",
+                      self.cli.expect(1, "certificate", "acme", "--ca", self.name).stderr)
+
+    def test_the_cron_job_of_the_manual_reloads_once_for_each_certificate(self) -> None:
+        manual = pathlib.Path(__file__).parents[2] / "docs/secrets/certificates.md"
+        line, = (x for x in manual.read_text().splitlines() if x.startswith("cmp "))
+
+        def reloads(status: int = 0) -> bool:
+            self.cli.must(*self.words("--once"))
+            done = subprocess.run(["sh", "-c", "nginx() { echo; return %d; }; %s" % (status, line)],
+                                  cwd=self.folder, capture_output=True, check=False)
+            return bool(done.stdout)
+        self.assertEqual([reloads(), reloads()], [True, False])
+        self.cli.must("certificate", "revoke", self.written())
+        self.assertEqual([reloads(1), reloads(), reloads()], [True, True, False])
 
     def test_it_starts_when_no_server_answers(self) -> None:
         trust, nobody = self.trust(), "127.0.0.1:%d" % free_port()
@@ -207,14 +257,17 @@ class CommandTest(Case):
         openssl = Openssl(str(self.folder))
         own, self.name = openssl.root("own"), self.name + "-below"
         csr = self.admin.must("pki", "create", self.name, "--kind", "intermediate")
+        self.assertTrue(csr.startswith("-----BEGIN CERTIFICATE REQUEST-----"), csr)
         self.assertIn(self.name + "\tpending", self.admin.must("pki", "list"))
         self.admin.must("pki", "import", self.name,
                         openssl.file(openssl.sign(csr, own, is_ca=True) + own[0]))
         self.allow()
-        self.assertRegex(self.cli.must("pki", "show", self.name), "(?s)intermediate.*shop in prod")
+        self.assertRegex(self.cli.must("pki", "show", self.name),
+                         "(?s)intermediate.*shop in prod.*for 7d, at most 90d")
         self.cli.must("certificate", "issue", "a.%s.svc" % self.name, "--dir", self.dir)
         chain = pathlib.Path(self.dir, "cert.pem").read_text()
         self.assertEqual(openssl.verify(dict(certificate=chain, chain=chain), own[0]), "OK")
+        self.assertTrue(self.admin.must("pki", "replace", self.name).startswith("-----BEGIN"))
         other = openssl.root("other")
         said = self.admin.must("pki", "import", self.name, openssl.file(other[0]), "--key-file",
                                "-", "--replace", stdin=other[1])

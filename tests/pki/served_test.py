@@ -1,8 +1,10 @@
 """Which certificate an instance serves, and who is told when it must be replaced."""
 import datetime
 import http.server
+import re
 import ssl
 import threading
+import time
 from typing import Any
 
 from lib.agent import Agent
@@ -106,7 +108,7 @@ class ServedTest(Case):
 
     def findings(self, client: Any = None) -> list[str]:
         return [f["title"] for f in (client or self.viewer).get("doctor")["findings"]
-                if "serves a certificate" in f["title"] or "The CA " in f["title"]]
+                if re.search("serv(es|ing) a certificate|The CA ", f["title"])]
 
     def metrics(self) -> str:
         return self.root.expect(200, "GET", "/metrics").text
@@ -162,11 +164,12 @@ class ServedTest(Case):
         wait_until(lambda: any(e["action"] == "gone" for e in hook.events()), SECONDS, "its end")
 
     def test_the_list_shows_who_still_serves_a_renewed_or_revoked_certificate(self) -> None:
-        old = self.issue()
+        holder = self.app.using(headers={"X-Confman-Client": "web; instance=web-1"})
+        old = self.issue(holder)
         instance = self.register(self.serve(old))
         self.await_shown(old["serial"])
         self.assertEqual([(c["state"], c["outdated"]) for c in self.served()], [("current", False)])
-        wait_until(lambda: self.issue()["issued_at"] > old["issued_at"], SECONDS, "a later one")
+        wait_until(lambda: self.issue(holder)["issued_at"] > old["issued_at"], SECONDS, "another")
         (listed,) = self.served()
         self.assertEqual((listed["ca"], listed["state"], listed["outdated"]),
                          (self.name, "renewed", True))
@@ -174,8 +177,47 @@ class ServedTest(Case):
         self.assertEqual(self.findings(), [])
         self.app.post("certificates/%s/revoke" % old["serial"], None)
         self.assertEqual((self.served()[0]["state"], self.shown()[0]["state"]), ("revoked",) * 2)
-        self.assertEqual(self.findings(),
-                         [f"The instance {instance} serves a certificate that is revoked"])
+        self.assertEqual(self.findings(), [])
+
+    def test_only_the_last_of_a_quick_series_is_current(self) -> None:
+        app, self.app = self.app, self.app.using(headers={"X-Confman-Client": "q; instance=1"})
+        serials = [self.issue()["serial"] for _ in range(4)]
+        states = {c["serial"]: c["state"] for c in app.get("certificates")["certificates"]}
+        self.assertEqual([states[s] for s in serials], ["renewed"] * 3 + ["current"])
+
+    def test_a_revoked_certificate_is_a_problem_after_a_grace(self) -> None:
+        self.report("web", "expires-first", self.issue(ttl_s=40)["certificate"], 900)
+        issued = self.issue(ttl_s=40)
+        self.report("web", "a", issued["certificate"], 900)
+        self.app.post("certificates/%s/revoke" % issued["serial"], None)
+        self.assertEqual(wait_until(self.findings, SECONDS, "the end of the grace"),
+                         ["The instance shop/prod/web/a serves a certificate that is revoked"])
+
+    def test_an_expired_ca_is_an_error(self) -> None:
+        self.root.expect(201, "PUT", "pki/ended", dict(ttl_s=1))
+        self.addCleanup(self.root.delete, "pki/ended")
+        (found,) = wait_until(lambda: [f for f in self.root.get("doctor")["findings"] if
+                                       "The CA ended expired on 2" in f["title"]], SECONDS, "it")
+        self.assertEqual(found["severity"], "error")
+
+    def test_replicas_without_an_instance_do_not_outdate_each_other(self) -> None:
+        old = self.issue()
+        self.register(self.serve(old))
+        self.await_shown(old["serial"])
+        wait_until(lambda: self.issue()["issued_at"] > old["issued_at"], SECONDS, "another")
+        self.assertEqual([(c["state"], c["outdated"]) for c in self.served()], [("current", False)])
+
+    def test_a_project_has_one_share_of_the_findings(self) -> None:
+        body = dict(certificate=self.foreign("0e", 100, -1)["certificate"])
+        for i in range(6):
+            instance = self.app.post("register", dict(service="shop", port=1 + i))["instance_id"]
+            self.addCleanup(self.app.ask, "POST", "deregister", dict(instance_id=instance))
+            self.app.expect(204, "PUT", "certificates/served", dict(body, instance_id=instance))
+            process = self.app.using(headers={"X-Confman-Client": "web; instance=p%d" % i})
+            path = "certificates/served?environment=prod"
+            process.expect(204, "PUT", path, body)
+            self.addCleanup(process.ask, "PUT", path, dict(certificate=""))
+        self.assertEqual(len(self.findings()), 10)
 
     def test_a_process_reports_what_it_serves(self) -> None:
         issued = self.issue()
@@ -205,9 +247,44 @@ class ServedTest(Case):
             report(403, "a", "", client)
         report(400, "a", issued["certificate"][:200])
         report(400, "a", issued["certificate"], ttl_s=4)
+        # Each invented environment would have a limit of its own.
+        self.app.using(headers={"X-Confman-Client": "web; instance=a"}).expect(
+            400, "PUT", "certificates/served?environment=prod/1",
+            dict(certificate=issued["certificate"]))
         for who in "abc":
             report(204, who, "")
         self.assertEqual(self.served(), [])
+
+    def report(self, client: str, instance: str, pem: str, ttl_s: int = 5) -> None:
+        rest = self.app.using(headers={"X-Confman-Client": f"{client}; instance={instance}"})
+        rest.expect(204, "PUT", "certificates/served", dict(certificate=pem, ttl_s=ttl_s))
+        if pem:
+            self.addCleanup(self.report, client, instance, "")
+
+    def test_a_silent_process_is_named_until_a_successor_reports(self) -> None:
+        expired, fresh = self.foreign("0e", 100, -1)["certificate"], self.issue()["certificate"]
+
+        def silent() -> list[str]:
+            return sorted(s["client"] for c in self.served() for s in c["served_by"]
+                          if "last_seen" in s)
+        for crashed in "ab":    # Replicas run side by side, which shows in whole seconds.
+            second = int(time.time())
+            wait_until(lambda: int(time.time()) > second, SECONDS, "the next second")
+            for replica in "ab":
+                self.report("replicas", replica, expired)
+            self.report("crashes", crashed, expired)
+        wait_until(lambda: len(silent()) == 4, SECONDS, "all have fallen silent")
+        self.assertRegex(self.findings()[0], "^The instance shop/prod/crashes/a was last seen on "
+                         "2.* UTC, serving a certificate that expired on 2")
+        self.assertIn("shop/prod/replicas/b (last seen 2", self.node.cli.using(
+            token=self.shop.tokens["prod"]).must("certificate", "list"))
+        self.report("crashes", "e", fresh, 900)
+        self.assertEqual(silent(), ["replicas"] * 2)
+        for _ in range(2):
+            self.report("replicas", "c", fresh, 900)
+            self.assertEqual((silent(), len(self.findings())), (["replicas"], 1))
+        self.report("replicas", "d", fresh, 900)
+        self.assertEqual((silent(), self.findings()), ([], []))
 
     def test_an_instance_reports_what_it_serves(self) -> None:
         issued = self.issue()
@@ -226,9 +303,7 @@ class ServedTest(Case):
         self.addCleanup(agent.close)
         token = self.root.login("root")
         agent.args += ["--token-file", agent.write("token", token)]
-        try:
-            agent.start()
-        except AssertionError: print(agent.log()); raise
+        agent.start()
 
         def register(**check: Any) -> None:
             agent.must("PUT", "agent/service/register", dict(

@@ -13,11 +13,13 @@ struct certificate {
     struct certificate_dir dir;
     const char *asked; /* the options that a kept certificate must have been issued for */
 
-    /* Of the certificate in the files. Times are since 1970, so that a suspension counts. */
+    /* Of the certificate in the files. Times are of this machine's wall clock, so that a suspension
+     * counts, but only the lifetime is the server's, so that the clock need not be right. */
     char serial[SERIAL_TEXT], ca[CA_NAME_TEXT];
     int64_t issued_ms, until_ms, renew_ms;
     struct buf trust;
     bool is_revoked;
+    char unrenewed[PROBLEM_TEXT]; /* why an overdue renewal fails; otherwise empty */
     int64_t check_ms, retry_gap_ms;
     struct worker *worker;
     struct visit *visit; /* the requests that are under way, or their result; otherwise NULL */

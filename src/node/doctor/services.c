@@ -1,6 +1,7 @@
 /* The rule of `confman doctor` about services. */
 #include "node/doctor/services.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "base/time.h"
 #include "core/catalog/browse.h"
@@ -193,8 +194,9 @@ struct served_search {
     struct node *node;
     const struct call_request *request;
     struct doctor_report *report;
-    struct span owner, last; /* of the last problem: its service or project, and who serves it */
-    size_t of_owner, named, rest;
+    struct span last, service, project, environment; /* of the last problem */
+    struct map counts; /* by project, or else by service, so that none crowds the others out */
+    size_t named, rest;
 };
 
 static const char *format_time(int64_t time_s, struct arena *arena)
@@ -204,55 +206,75 @@ static const char *format_time(int64_t time_s, struct arena *arena)
     return arena_format(arena, "%.10s at %.8s UTC", text, text + 11);
 }
 
+/* Sets the project and the environment, if there are any. Returns the key in x->counts. */
+static uint64_t find_owner(struct served_search *x, const struct sighting *s)
+{
+    struct arena *arena = x->report->arena;
+    struct span service = ARENA_JOIN(arena, s->place.ns, SPAN("/"), s->place.service);
+    struct project p = { .name = s->project };
+    if (s->ends_s || !span_equal(service, x->service)) {
+        x->environment = s->ends_s ? s->environment
+                                   : find_environment(x->node->machine.kv, s->place.service,
+                                                      unescape(s->place.ns, arena), arena, &p);
+        x->project = p.name;
+        x->service = service;
+    }
+    return hash_bytes(x->environment.len ? x->project : service, 0);
+}
+
 static void check_sighting(void *context, const struct sighting *s)
 {
     struct served_search *x = context;
     struct doctor_report *r = x->report;
-    enum served_state state = served_judge(x->node, s, r->arena);
-    if (state < SERVED_EXPIRING || (x->request && !served_may_see(x->request, s)))
+    if (!served_is_problem(x->node, s, r->arena) || (x->request && !served_may_see(x->request, s)))
         return;
-    struct span who = served_by(s, r->arena), environment = s->environment;
-    struct span owner = ARENA_JOIN(r->arena, s->place.ns, s->place.service, s->project);
-    struct project p = { .name = s->project };
+    enum served_state state = served_judge(x->node, s, r->arena);
+    struct span who = served_by(s, r->arena);
     if (span_equal(who, x->last))
         return;
-    x->of_owner = span_equal(owner, x->owner) ? x->of_owner + 1 : 0;
-    x->owner = owner;
     x->last = who;
-    if (x->of_owner >= DOCTOR_SERVED_EACH_MAX || x->named == DOCTOR_SERVED_NAMED_MAX) {
+    uint64_t owner = find_owner(x, s);
+    intptr_t count = (intptr_t)map_get(&x->counts, owner);
+    if (count == DOCTOR_SERVED_EACH_MAX || x->named == DOCTOR_SERVED_NAMED_MAX) {
         x->rest++;
         return;
     }
+    map_set(&x->counts, owner, (void *)(count + 1));
     x->named++;
     const char *end = format_time(s->until_s, r->arena);
+    bool is_silent = served_is_silent(x->node, s);
+    const char *serves = is_silent ? arena_format(r->arena, "was last seen on %s, serving",
+                                                  format_time(s->seen_s, r->arena))
+                                   : "serves";
     struct doctor_finding *f =
         doctor_add(r, DOCTOR_SERVICES, state == SERVED_EXPIRING ? DOCTOR_WARNING : DOCTOR_ERROR,
-                   NULL, "The instance %.*s serves a certificate that %s%s", SPAN_ARG(who),
+                   NULL, "The instance %.*s %s a certificate that %s%s", SPAN_ARG(who), serves,
                    state == SERVED_REVOKED   ? "is revoked"
                    : state == SERVED_EXPIRED ? "expired on "
                                              : "expires on ",
                    state == SERVED_REVOKED ? "" : end);
-    f->action = arena_format(r->arena,
-                             "Renew it, and make the program load the new one. Its serial number "
-                             "is %.*s; see confman certificate list",
+    f->action = arena_format(r->arena, "%s serial number is %.*s; see confman certificate list",
+                             is_silent ? "It has stopped reporting. If it still runs, check its "
+                                         "key and its connection, and restart it. The certificate's"
+                                       : "Renew it, and make the program load the new one. Its",
                              SPAN_ARG(s->serial));
     f->workload = f->urgent = true;
     f->subject = who;
     if (!s->ends_s) {
         f->service = unescape(s->place.service, r->arena);
         f->name_space = unescape(s->place.ns, r->arena);
-        environment =
-            find_environment(x->node->machine.kv, s->place.service, f->name_space, r->arena, &p);
     }
-    if (environment.len)
-        give_to_project(x->node->machine.kv, r, f, p.name, environment);
+    if (x->environment.len)
+        give_to_project(x->node->machine.kv, r, f, x->project, x->environment);
 }
 
 void doctor_check_served(struct node *n, const struct call_request *request,
                          struct doctor_report *r)
 {
     struct served_search x = { .node = n, .request = request, .report = r };
+    map_open(&x.counts, &n->alloc);
     served_each(n, check_sighting, &x);
+    map_close(&x.counts);
     if (x.rest) {
         struct doctor_finding *f =
             doctor_add(r, DOCTOR_SERVICES, DOCTOR_WARNING, NULL,
@@ -264,9 +286,12 @@ void doctor_check_served(struct node *n, const struct call_request *request,
     for (const struct pki_ca *ca = NULL; r->cluster->for_root && (ca = pki_next_ca(n, ca));) {
         if (!served_ca_ends_soon(n, ca))
             continue;
-        struct doctor_finding *f = doctor_add(
-            r, DOCTOR_CERTIFICATES, DOCTOR_WARNING, NULL, "The CA %.*s is valid only until %s",
-            SPAN_ARG(ca->name), format_time(ca->issuers->until_s, r->arena));
+        bool has_expired = ca->issuers->until_s < loop_wall_ms(n->loop) / 1000;
+        struct doctor_finding *f =
+            doctor_add(r, DOCTOR_CERTIFICATES, has_expired ? DOCTOR_ERROR : DOCTOR_WARNING, NULL,
+                       "The CA %.*s %s %s", SPAN_ARG(ca->name),
+                       has_expired ? "expired on" : "is valid only until",
+                       format_time(ca->issuers->until_s, r->arena));
         f->action = arena_format(r->arena, "To give it a new key: confman pki replace %s",
                                  quote(ca->name, r->arena));
         f->subject = arena_copy(r->arena, ca->name);

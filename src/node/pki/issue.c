@@ -1,6 +1,8 @@
 /* Roles, and issuing under them. */
+#include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/project/project.h"
+#include "node/audit/certificate.h"
 #include "node/pki/pki_int.h"
 
 #define ROLE_OF_INTERMEDIATES "~ca" /* No role can have this name. */
@@ -120,7 +122,7 @@ static struct cert_key key_to_make(const struct pki_order *o, const struct pki_r
     return o->request.key.type == CERT_KEY_ANY ? role->key : o->request.key;
 }
 
-static bool load_cached_role(struct pki_work *w, struct span name, struct pki_role *out)
+bool pki_load_cached_role(struct pki_work *w, struct span name, struct pki_role *out)
 {
     struct node *n = w->request->call->node;
     struct arena *arena = &n->state.pki->arena;
@@ -150,7 +152,7 @@ enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const st
 {
     struct node *n = w->request->call->node;
     struct pki_request r = o->request;
-    if (!load_cached_role(w, o->role, role))
+    if (!pki_load_cached_role(w, o->role, role))
         return PKI_FAIL(w, ERR_NO_GRANT, "the CA %.*s has no role or grant %.*s",
                         SPAN_ARG(w->ca->name), SPAN_ARG(o->role));
     r.csr = csr ? &csr->names : NULL;
@@ -160,6 +162,8 @@ enum err pki_check_order(struct pki_work *w, const struct pki_order *o, const st
     r.mount_ttl_s = w->ca->ttl_s;
     r.mount_max_ttl_s = w->ca->max_ttl_s;
     const char *why = pki_decide(role, &r, &n->turn, out);
+    if (why)
+        pki_audit_order(w, o, csr);
     return why ? PKI_FAIL(w, ERR_CERTIFICATE_REFUSED, "%s", why) : ERR_OK;
 }
 
@@ -206,13 +210,33 @@ static struct cert_list list_names(const struct cert_names *names, struct arena 
     for (size_t type = 0; type < CERT_NAME_TYPES; type++)
         n += names->of[type].n;
     struct span *all = ARENA_ARRAY(arena, struct span, n);
+    struct span host = ascii_lower_copy(names->common_name, arena);
     all[0] = names->common_name;
     n = all[0].len > 0;
     for (const struct cert_list *l = names->of; l < names->of + CERT_NAME_TYPES; l++)
         for (size_t i = 0; i < l->n; i++)
-            if (!span_equal(l->items[i], names->common_name))
+            if (l == &names->of[CERT_DNS] && span_equal(l->items[i], host))
+                all[0] = host;
+            else if (!span_equal(l->items[i], names->common_name))
                 all[n++] = l->items[i];
     return (struct cert_list){ all, n };
+}
+
+void pki_audit_order(struct pki_work *w, const struct pki_order *o, const struct x509_csr *csr)
+{
+    struct call *call = w->request->call;
+    struct audit_certificate c = {
+        .store = w->ca ? w->ca->store : SPAN_NONE,
+        .role = o->intermediate ? SPAN(ROLE_OF_INTERMEDIATES) : o->role,
+        .names = list_names(csr ? &csr->names : &o->request.names, &call->node->turn),
+    };
+    audit_save_certificate(call, &c);
+}
+
+void pki_audit_record(struct pki_work *w, const struct pki_certificate *c, bool revokes)
+{
+    struct audit_certificate told = { revokes, c->store, c->role, c->serial, c->names };
+    audit_save_certificate(w->request->call, &told);
 }
 
 static enum err check_room(struct pki_work *w, struct span role)
@@ -268,6 +292,7 @@ static enum err issue(struct pki_work *w, const struct pki_order *o, const struc
                                 .private_key = t->pair.private_key,
                                 .key = t->key };
     n->metrics.pki_signed += !w->request->conflicts && !w->request->call->waiter.dry_run;
+    pki_audit_record(w, &out->record, false);
     return pki_put_certificate(w, &out->record);
 }
 
@@ -285,6 +310,8 @@ enum err pki_issue(struct pki_work *w, const struct pki_order *order, struct pki
         e = pki_read_csr(w, order->csr, &csr);
     if (e == ERR_OK && !w->waits)
         e = issue(w, order, csr, out);
+    if (e != ERR_OK)
+        pki_audit_order(w, order, w->job->csr_text.len && !w->job->csr_fault ? &w->job->csr : NULL);
     n->metrics.pki_refused += e == ERR_CERTIFICATE_REFUSED;
     return e;
 }

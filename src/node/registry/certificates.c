@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "core/keys/keys.h"
 #include "core/project/plan.h"
 #include "core/rollout/rollout.h"
 #include "node/call/rest/project_key.h"
@@ -96,6 +97,8 @@ static void write_use(struct listing *l, const struct group *g, enum served_stat
         jsonw_object(w);
         jsonw_put_text(w, "name", served_by(&x->is, l->arena));
         jsonw_put_time(w, "since", x->is.since_s * 1000);
+        if (served_is_silent(l->query->node, &x->is))
+            jsonw_put_time(w, "last_seen", x->is.seen_s * 1000);
         jsonw_put_text_if_set(w, "ns", x->is.place.ns);
         jsonw_put_text_if_set(w, "service", x->is.place.service);
         jsonw_put_text_if_set(w, "id", x->is.place.id);
@@ -129,6 +132,17 @@ static uint64_t lineage_of(const struct pki_certificate *r)
     return hash_bytes(r->project, hash_bytes(r->environment, hash));
 }
 
+/* Rises with the time of issue and, within one second, with the record's revision. */
+static intptr_t order_of(const struct listing *l, const struct pki_certificate *r)
+{
+    enum { REVISIONS = 1 << 24 };
+    struct span key = ARENA_JOIN(l->arena, keys_prefix(KEYS_PKI_CERT), r->store, SPAN("/"), r->role,
+                                 SPAN("/"), r->serial);
+    const struct kv_version *v = kv_get(l->query->node->machine.kv, key, 0);
+    return (intptr_t)((uint64_t)r->issued_s * REVISIONS +
+                      (v ? (uint64_t)v->mod_revision % REVISIONS : 0));
+}
+
 static bool list_record(void *context, const struct pki_certificate *r)
 {
     struct listing *l = context;
@@ -141,15 +155,16 @@ static bool list_record(void *context, const struct pki_certificate *r)
     if (!l->is_shown)
         return true;
     struct group *g = l->first ? map_get(&l->groups, served_hash(r->certificate, l->arena)) : NULL;
-    int64_t newest_s = (intptr_t)map_get(&l->newest, lineage_of(r));
+    intptr_t newest = (intptr_t)map_get(&l->newest, lineage_of(r)), order = order_of(l, r);
     if (g)
         g->has_record = true;
-    if (r->issued_s > newest_s && !r->revoked_s)
-        map_set(&l->newest, lineage_of(r), (void *)(intptr_t)r->issued_s);
+    if (order > newest && !r->revoked_s)
+        map_set(&l->newest, lineage_of(r), (void *)order);
     if (!begin_item(l, r->serial))
         return !l->err;
     bool ends = served_ends_soon(q->node, r->issued_s, r->until_s, SERVED_SOON_DAYS);
-    bool is_renewed = r->issued_s < newest_s && !(g && ends);
+    /* Without an instance, the newer one may be that of another replica. */
+    bool is_renewed = order < newest && !(g && (ends || !r->instance.len));
     pki_write_certificate(l->json, q->node, l->ca->name, r);
     write_use(l, g,
               r->revoked_s ? SERVED_REVOKED
@@ -219,14 +234,16 @@ static const char *name_process(struct query *q, struct sighting *s, int64_t ttl
     struct arena *arena = &q->node->turn;
     const struct kv *kv = q->node->machine.kv;
     struct span labels = q->request.call->rest->labels;
+    struct project p;
     *s = (struct sighting){ .project = q->project,
                             .environment = q->environment,
                             .client = rollout_get_label(labels, SPAN("client")),
                             .instance = rollout_get_label(labels, SPAN("instance")),
                             .ends_s = loop_wall_ms(q->node->loop) / 1000 + ttl_s };
-    if (!project_exists(kv, s->project) || !s->environment.len || !s->instance.len)
-        return "give instance_id; or name a project and an environment, and an instance in "
-               "X-Confman-Client";
+    if (!project_load(kv, s->project, arena, &p) ||
+        !project_has_environment(kv, &p, s->environment) || !s->instance.len)
+        return "give instance_id; or name a project and one of its environments, and an instance "
+               "in X-Confman-Client";
     if (ttl_s < REPORT_TTL_S_MIN || ttl_s > REPORT_TTL_S_MAX)
         return "ttl_s must be from 5 to 3600";
     struct span all =
