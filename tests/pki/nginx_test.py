@@ -27,6 +27,7 @@ http {
 
 
 @pytest.mark.soak
+@pytest.mark.timeout(DURATION_S + 600)
 class NginxTest(RunCase):
     def load(self, trust: ssl.SSLContext, end: float) -> collections.Counter[str]:
         serials: collections.Counter[str] = collections.Counter()

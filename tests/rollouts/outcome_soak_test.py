@@ -18,7 +18,7 @@ import pytest
 from lib.node import ROOT
 from lib.sdk import SecureCluster, poll
 
-pytestmark = [pytest.mark.soak, pytest.mark.cluster]
+pytestmark = [pytest.mark.soak, pytest.mark.cluster, pytest.mark.timeout(1800)]
 
 SOURCES = pathlib.Path(ROOT, "tests", "sdk", "shop")
 HOSTS, HARMLESS = 10, 10
