@@ -72,7 +72,7 @@ ISSUER = ("PUT", "/v1/issuers/k8s", dict(url="k8s", keys=json.dumps(dict(keys=[d
     kty="OKP", crv="Ed25519", x="11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo")]))))
 LOCK, TURN = "/v1/locks/l{n}%s?project=store&" + E, dict(id="0123456789abcdef")
 ACQUIRE = ("POST", LOCK % ":acquire", dict(TURN, ttl_ms=86400000, value="v{n}"))
-CA = ("PUT", "/v1/pki/ca{n}", {})
+CA = ("PUT", "/v1/pki/ca{n}", dict[str, str]())
 GRANT = ("POST", CA[1] + "/grants", dict(project="store", environment="prod", names=["*.shop.svc"]))
 CSR = json.loads(table("src/api/rest/spec/pki.api", r'{"csr": (".*")}')[0])
 CERTIFICATE = ("POST", "/v1/certificates?project=store&" + E, dict(csr=CSR, ca="ca{n}"))

@@ -64,6 +64,8 @@ def test_every_operation_is_drawn_and_its_script_can_be_read():
                                      for api in op.apis()}
     for seed in range(200):
         draw, m = Draw(seed), first
+        for name, _ in missing if len(missing) < 30 else ():    # The last few are rare.
+            draw.weights[OPERATIONS[name]] = max(draw.weights.values())
         for _ in range(run.STEPS if missing else 0):
             step = draw.next_step(m)
             assert parse(repr(step)) == [step]

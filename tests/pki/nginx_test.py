@@ -35,7 +35,7 @@ class NginxTest(RunCase):
             link = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=SECONDS,
                                                context=trust)
             link.connect()
-            serials[link.sock.getpeercert()["serialNumber"]] += 1
+            serials[str((link.sock.getpeercert() or {})["serialNumber"])] += 1
             link.request("GET", "/")
             self.assertEqual(link.getresponse().status, 200)
             link.close()

@@ -82,7 +82,8 @@ def random_names(rng: random.Random, role: dict) -> dict:
 def make_csr(key, names: dict) -> str:
     # The constructors would refuse the malformed names.
     alternatives = [
-        *((x509.RFC822Name if "@" in name else x509.DNSName)._init_without_validation(name)
+        *((x509.RFC822Name._init_without_validation(name) if "@" in name
+           else x509.DNSName._init_without_validation(name))
           for name in names["alt_names"]),
         *(x509.IPAddress(ipaddress.ip_address(ip)) for ip in names["ip_sans"]),
         *map(x509.UniformResourceIdentifier._init_without_validation, names["uri_sans"])]

@@ -38,8 +38,9 @@ class MetricsTest(ProjectTest):
         self.refused(404, "metric_not_found", self.owner, "DELETE", self.path + "?metric=failed")
 
     def test_bad_input_and_dry_runs_change_nothing(self) -> None:
-        for wrong in (dict(name="a,b"), dict(kind="sum"), dict(margin=0), dict(limit=3),
-                      dict(kind="share"), dict(always=["qa"]), dict(colour="red")):
+        faults: list[dict] = [dict(name="a,b"), dict(kind="sum"), dict(margin=0), dict(limit=3),
+                              dict(kind="share"), dict(always=["qa"]), dict(colour="red")]
+        for wrong in faults:
             self.refused(400, "bad_request", self.owner, "POST", self.path, RATE | wrong)
         self.refused(400, "bad_request", self.owner, "DELETE", self.path)
         for status, words, hint in ((2, "--rate", "--margin 0.5%"), (2, "--margin 1%", "--rate"),

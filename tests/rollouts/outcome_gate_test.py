@@ -37,10 +37,10 @@ class Case(ProjectTest):
                     gates=[dict(metric="failed")]) | fields
 
     def start(self, **fields: Any) -> None:
-        self.id = str(self.developer.post("rollouts?environment=prod", self.plan(**fields))["id"])
+        self.rid = str(self.developer.post("rollouts?environment=prod", self.plan(**fields))["id"])
 
     def status(self) -> dict[str, Any]:
-        return self.team.rest["viewer"].get("rollouts/" + self.id)
+        return self.team.rest["viewer"].get("rollouts/" + self.rid)
 
     def reach(self, state: str, wave: int, says: str = "") -> dict[str, Any]:
         def reached() -> Any:
@@ -64,9 +64,9 @@ class DecisionTest(Case):
         said = self.cli.must(*"flag set checkout --percentage 100 -e prod --rollout".split(),
                              "--watch", "failed")
         self.assertIn("watched by failed", said)
-        self.id = said.split(":")[0]
+        self.rid = said.split(":")[0]
         self.reach("going", 1)
-        self.cli.must("rollout", "pause", self.id)
+        self.cli.must("rollout", "pause", self.rid)
         self.report(new=cells(100, 3), control=cells(100, 1))
         r = self.reach("undone", 1)
         outcome, = r["outcomes"]
@@ -74,9 +74,9 @@ class DecisionTest(Case):
             "metric", "breaks", dict(count=6400, mean=0.03), dict(count=6400, mean=0.01)))
         sentence = outcome["why"]
         self.assertRegex(sentence, r"^failed is 3.0% with the new value .* 1.0% in the control")
-        self.assertEqual(self.cli.expect(1, "rollout", "status", self.id, "--wait").output.count(
+        self.assertEqual(self.cli.expect(1, "rollout", "status", self.rid, "--wait").output.count(
             sentence), 1)
-        self.assertEqual(self.cli.must("rollout", "status", self.id).count(sentence), 2)
+        self.assertEqual(self.cli.must("rollout", "status", self.rid).count(sentence), 2)
         self.assertIn(sentence, self.cli.must("timeline"))
         event, = wait_until(hook.events, SECONDS, "a notification")
         self.assertEqual((event["action"], event["reason"]), ("undone", sentence))
@@ -92,7 +92,7 @@ class DecisionTest(Case):
         self.assertEqual([w["compares"] for w in r["waves"]], ["users"] * 3 + ["nothing"])
         outcome, = r["outcomes"]
         self.assertEqual((outcome["verdict"], outcome["new"]["count"]), ("good", 76800))
-        self.assertIn(outcome["why"], self.cli.must("rollout", "status", self.id, "--wait"))
+        self.assertIn(outcome["why"], self.cli.must("rollout", "status", self.rid, "--wait"))
 
     def test_too_little_traffic_holds_and_says_how_much_more_without_new_log_entries(self) -> None:
         self.start()
@@ -107,19 +107,19 @@ class DecisionTest(Case):
         self.assertEqual((r["why"], r["log"]), ("metric: failed needs more outcomes", log))
         self.assertEqual((outcome["verdict"], r["gates"][-1]["verdict"]), ("holds", "holds"))
         self.assertGreater(outcome["more"], 1280)
-        self.assertRegex(self.cli.must("rollout", "status", self.id),
+        self.assertRegex(self.cli.must("rollout", "status", self.rid),
                          r"metric +holds +failed .* more")
-        self.cli.must("rollout", "next", self.id)
+        self.cli.must("rollout", "next", self.rid)
         self.reach("held", 2)
-        self.cli.must("rollout", "abort", self.id)
+        self.cli.must("rollout", "abort", self.rid)
         self.assertNotIn("more", str(self.reach("undone", 2, "too early to tell")["outcomes"]))
 
     def test_waves_that_are_skipped_end_without_a_verdict(self) -> None:
         self.start(waves=[dict(percent=10), dict(percent=50)])
         self.reach("held", 1, "`rollout next` widens")
-        self.cli.must("rollout", "next", self.id)
+        self.cli.must("rollout", "next", self.rid)
         self.reach("held", 2, "`rollout next` ends the judging")
-        self.cli.must("rollout", "next", self.id)
+        self.cli.must("rollout", "next", self.rid)
         log = self.reach("done", 3, "ended without a verdict")["log"]
         self.assertEqual([e["wave"] for e in log if e["what"] == "unjudged"], [1, 2])
 
@@ -155,7 +155,7 @@ class DecisionTest(Case):
         self.start(waves=waves, bake_s=3600)
         self.assertEqual(self.reach("going", 1, "control")["outcomes"][0]["verdict"], "unused")
         self.assertEqual(self.app.watches(), [])
-        self.cli.must("rollout", "abort", self.id)
+        self.cli.must("rollout", "abort", self.rid)
         self.start(waves=waves)
         self.reach("held", 2)
         self.report(new=cells(400, 4), control=cells(400, 4))
@@ -175,7 +175,7 @@ class DecisionTest(Case):
         self.assertEqual((r["state"], r["wave"]), ("waiting", 0))
         self.assertIn("outcomes with the old values", r["why"])
         self.assertGreater(r["bake_left_ms"], 0)
-        self.cli.must("rollout", "abort", self.id)
+        self.cli.must("rollout", "abort", self.rid)
 
         self.start(changes=[dict(key=key, value=2)])
         self.reach("held", 0, "no outcomes yet")
@@ -207,7 +207,7 @@ class DecisionTest(Case):
             for i in range(2)]
         self.start(changes=[dict(key=key, value=2)], waves=[dict(count=1)])
         self.reach("held", 0)
-        self.cli.must("rollout", "next", self.id)
+        self.cli.must("rollout", "next", self.rid)
         self.reach("held", 1)
         wait_until(lambda: self.status()["gate"] == "metric", SECONDS, "the metric's hold")
         other, canary = sorted(programs, key=lambda p: p.values[key])
@@ -242,15 +242,15 @@ class FirstReportTest(Case):
         report(0, 1)
         self.start(changes=[dict(key=key, value=2)], waves=[dict(count=1)], bake_s=3600)
         report(200, 1)
-        self.cli.must("rollout", "next", self.id)
+        self.cli.must("rollout", "next", self.rid)
         wait_until(lambda: self.status()["wave"] == 1, SECONDS, "the first wave")
         report(4000, 2)
         wait_until(lambda: "from unchanged hosts: worse" in self.status()["outcomes"][0]["why"],
                    SECONDS, "the canary's harm is stored")
-        first = self.id
+        first = self.rid
         self.start()    # Its progress shows that the leader has looked at the rollouts again.
         self.reach("going", 1)
-        self.id = first
+        self.rid = first
         self.assertNotEqual(self.status()["state"], "undone")
 
 
@@ -305,8 +305,8 @@ class StartTest(Case):
         def started() -> list[str]:
             r, = wait_until(lambda: self.developer.get("rollouts?state=active")["items"], SECONDS,
                             "a rollout")
-            self.id = str(r["id"])
-            self.cli.must("rollout", "abort", self.id)
+            self.rid = str(r["id"])
+            self.cli.must("rollout", "abort", self.rid)
             return [outcome["metric"] for outcome in self.status()["outcomes"]]
         for words in ("flag set checkout --percentage 100 -e prod --rollout",
                       'rollout start checkout {"percentage":100} --flag -e prod',
@@ -353,9 +353,9 @@ class StartTest(Case):
         self.start()
         for request in (("DELETE", self.metrics + "?metric=failed"),
                         ("POST", self.metrics, dict(METRIC, kind="mean"))):
-            self.assertIn(f"rollout {self.id} watches",
+            self.assertIn(f"rollout {self.rid} watches",
                           self.refused(409, "project_conflict", self.owner, *request))
         self.owner.post(self.metrics, dict(METRIC, margin=0.5))
-        self.cli.must("rollout", "abort", self.id)
+        self.cli.must("rollout", "abort", self.rid)
         self.owner.delete(self.metrics + "?metric=failed")
         self.assertEqual(self.status()["outcomes"][0]["margin"], METRIC["margin"])

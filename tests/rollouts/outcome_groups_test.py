@@ -24,6 +24,8 @@ def on_if(condition: Any) -> dict[str, Any]:
 @confman_only
 class AlteredUsersTest(ProjectTest):
     args = ("--rollout-step-ms", "20", "--outcome-interval-ms", "50")
+    owner: Any
+    app: Reporter
 
     @classmethod
     def setUpClass(cls) -> None:

@@ -26,7 +26,7 @@ def start_rollout(node: Node) -> str:
     for name in "idle", "watched":
         node.rest.post("projects/bench/metrics", dict(name=name, kind="rate", margin=0.005))
     return start_flag_rollout(node.rest, "bench.checkout", "default",
-                              waves=[dict(percent=50)], gates=[dict(metric="watched")])
+                              dict(percent=50), gates=[dict(metric="watched")])
 
 
 def main() -> None:

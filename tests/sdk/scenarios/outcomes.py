@@ -8,7 +8,7 @@ import socket
 import socketserver
 import ssl
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 import pytest
@@ -20,9 +20,9 @@ from sdk.scenarios import providers
 from sdk.scenarios.team import Team
 
 ON = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
-METRICS = dict(failed=dict(kind="rate"), slow=dict(kind="share", limit=300),
-               mixed=dict(kind="mean"), server=dict(kind="mean"))
-Outcome = tuple[str, Any, dict[str, Any] | None]    # the metric, value and context
+METRICS: dict[str, dict] = dict(failed=dict(kind="rate"), slow=dict(kind="share", limit=300),
+                                mixed=dict(kind="mean"), server=dict(kind="mean"))
+Outcome = tuple[str, Any, Any]    # the metric, value and context
 
 
 def users(count: int) -> list[dict[str, Any]]:
@@ -117,7 +117,7 @@ class Watched(Team):
                 assert response.status == 200, answers[-1]
         return answers
 
-    def post_events(self, outcomes: list[Outcome]) -> int:
+    def post_events(self, outcomes: Sequence[Outcome]) -> int:
         """Has the server sort them into groups, and returns how many are in one."""
         events = [dict(metric=m, value=value, context=context) for m, value, context in outcomes]
         return sum(answer["accepted"] for answer in self.post("/v1/outcomes", (
@@ -197,7 +197,7 @@ def outcomes_of_a_short_job(app: Application) -> None:
     driver = team.start(**tap.variables)
     driver.expect("config", timeout=2)
     team.start_rollout(dict(key=team.name + "/timeout", value=3))
-    track(driver, [("failed", 0, context) for context in contexts] + 7 * [("failed", 1, None)])
+    track(driver, [*(("failed", 0, context) for context in contexts), *7 * [("failed", 1, None)]])
     assert driver.finish() == 0 and not errors(driver), driver.output()
     assert tap.accepted() == count + len(contexts) + 7
 
