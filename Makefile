@@ -144,8 +144,8 @@ $O/sim_outcome: $(call runner,sim/outcome)
 # Whole regions: the state machine over a list in Raft's place.
 REGION_OF = base wire/hcl wire/jdoc wire/json wire/protobuf \
             $(addprefix core/,account alarm arrival auth bearer env flag flagset journal keys kv \
-                              lease limit lock machine mount pattern policy project region \
-                              secret usage)
+                              lease limit lock machine mount outcome pattern policy project \
+                              region secret usage)
 $O/sim_region: $(filter $(REGION_OF:%=$O/src/%/%),$(OBJ)) ; $(LINK) $(LIBS)
 $O/sim_region: $(call runner,sim/region)
 # libconfman. Position-independent objects of its own mode; nothing leaves it but confman_*. The

@@ -42,7 +42,9 @@ ROUTES = {
 }
 # A plain key has no fields, the GET of a region returns the state of all regions, and that of a
 # rotation its progress. A database needs PostgreSQL, so database_rotation_test.py sends it back.
-EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}", "/v1/rotations/{path}", "/v1/databases/{key}"}
+# The PUT of a CA creates or replaces its key, and edits no fields.
+EXEMPT = {"/v1/keys/{key}", "/v1/regions/{name}", "/v1/rotations/{path}", "/v1/databases/{key}",
+          "/v1/pki/{name}"}
 # These fields are writable or refused on purpose, or appear only in the response to a write or
 # to ?summary=true.
 NOT_READ_ONLY = {"change_log", "secret", "template_hash", "created", "warning", "summary",

@@ -88,7 +88,8 @@ KINDS = dict(
     secret=Selection(rest="SECRETS? ROTATION", grpc="Secrets/.*", mcp="list_secrets",
                      vault="UI_MOUNT DATA METADATA (UN)?DELETE DESTROY SUBKEYS"),
     service=Selection(
-        rest="(DE)?REGISTER HEARTBEAT MAINTENANCE SERVICE.* SD_PROMETHEUS", mcp=".*_services?",
+        rest="(DE)?REGISTER HEARTBEAT MAINTENANCE SERVICE.* SD_PROMETHEUS CERTIFICATE_SERVED",
+        mcp=".*_services?",
         consul="(AGENT_)?(SERVICE|CHECK|HEALTH).* CATALOG_.*", eureka=".*"),
     lock=Selection(rest="LOCK.*"),
     key=Selection(rest="KEYS?"),

@@ -59,16 +59,19 @@ static int read_stored_kind(const struct options *o, struct cli_request *r, cons
                             const char **kind)
 {
     struct buf path;
-    json_t *answer = NULL, *metric;
-    size_t i;
+    json_t *answer = NULL;
     buf_open(&path, &cli_heap);
     buf_span(&path, buf_all(&r->path));
     int status = door_read_latest(o, &path, &answer);
+    buf_close(&path);
     if (status != EXIT_DONE)
         return status;
-    json_array_foreach(json_object_get(answer, "metrics"), i,
-                       metric) if (span_is(jsonr_get_text(metric, "name"), name)) *kind =
-        arena_text(r->arena, jsonr_get_text(metric, "kind"));
+    json_t *metrics = json_object_get(answer, "metrics");
+    for (size_t i = 0; i < json_array_size(metrics); i++) {
+        json_t *metric = json_array_get(metrics, i);
+        if (span_is(jsonr_get_text(metric, "name"), name))
+            *kind = arena_text(r->arena, jsonr_get_text(metric, "kind"));
+    }
     json_decref(answer);
     return EXIT_DONE;
 }
