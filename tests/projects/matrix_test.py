@@ -151,6 +151,8 @@ class Matrix(RowSender, unittest.TestCase):
         one, app, callers = action.row, "app-" + place.environment, callers_of(action, place)
         allowed = [caller for caller in callers if (
             may(caller, action.verb, action.kind, place) if action.verb else "none" in one.may)]
+        if one.route == "CERTIFICATE_ACME":     # No CA permits names to these keys.
+            allowed = [caller for caller in allowed if not caller.startswith("app-")]
         words = self.world.prepare(action, place)
         before = self.revisions()
         for caller in callers:
