@@ -113,16 +113,19 @@ static const char *count(struct reporter *r, struct span metric, const struct fv
     return has_key ? NULL : "a flag's rollout watches it, so the context needs a targetingKey";
 }
 
-static void keep(struct reporter *r, struct span metric, const struct fval *context, double value)
+/* Returns why the outcome is not kept, or NULL. */
+static const char *keep(struct reporter *r, struct span metric, const struct fval *context,
+                        double value)
 {
     struct buf json;
     if (r->early.n == EARLY_MAX)
-        return;
+        return "only 1,000 outcomes are kept until a server has answered";
     buf_open(&json, &r->alloc);
     if (context)
         fval_write(context, &json);
     struct outcome o = { arena_copy(&r->fixed, metric), arena_take(&r->fixed, &json), value };
     VEC_PUSH(&r->early, &r->alloc, o);
+    return NULL;
 }
 
 static struct reporter *reporter_open(void)
@@ -171,7 +174,7 @@ static void do_track(void *context)
         if (!attribute_read(&t->attributes[i], &arena, &members[i]))
             t->problem = "an attribute of the context is not valid";
     if (!t->problem && !r->answered)
-        keep(r, t->metric, t->attributes ? &values : NULL, t->value);
+        t->problem = keep(r, t->metric, t->attributes ? &values : NULL, t->value);
     else if (!t->problem)
         t->problem = count(r, t->metric, t->attributes ? &values : NULL, t->value);
     arena_close(&arena);
