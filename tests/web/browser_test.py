@@ -69,7 +69,7 @@ def test_web_ui():
         if wanted("outcomes_"):
             judging = servers.enter_context(sealed_node(args=(
                 "--bcrypt-cost", "4", "--rollout-step-ms", "50",
-                "--outcome-interval-ms", "100")))
+                "--outcome-interval-ms", "100", "--auth-token-ttl", "7200")))
             environment["PAGE_OUTCOMES"] = json.dumps({
                 "url": judging.url, "tokens": Team(enable_auth(judging), "shop").tokens})
         if wanted("rotation_"):
