@@ -7,6 +7,8 @@
 
 enum { SERIAL_TEXT = 129, CA_NAME_TEXT = 129, PROBLEM_TEXT = 400 };
 
+enum certificate_proof { PROOF_STARTING, PROOF_AWAITED, PROOF_OVERDUE, PROOF_GIVEN };
+
 struct certificate {
     struct running *r;
     struct certificate_order order;
@@ -32,7 +34,7 @@ struct certificate {
     struct dial *dial;
     struct loop_timer probe;
     bool is_ipv6;
-    enum { PROOF_STARTING, PROOF_AWAITED, PROOF_OVERDUE, PROOF_GIVEN } proof;
+    enum certificate_proof proof;
     int64_t awaited_ms;               /* since when */
     int64_t remind_ms, remind_gap_ms; /* when the program is notified again; 0 for never */
     char seen[SERIAL_TEXT];

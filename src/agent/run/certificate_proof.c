@@ -82,7 +82,7 @@ void certificate_on_reload_ended(struct certificate *c, int status)
 
 /* ---- judging ---- */
 
-static void await(struct certificate *c, int proof)
+static void await(struct certificate *c, enum certificate_proof proof)
 {
     c->proof = proof;
     c->awaited_ms = now_ms();

@@ -123,13 +123,13 @@ static const struct cli_option opt_its_environment = {
 
 static const struct cli_verb certificate_verbs[] = {
     { "issue NAMES", VERB_WRITES, issue, .method = "POST", .path = "/v1/certificates?environment",
-      .prepare = add_project, .names = { NAMES_FULL },
+      .prepare = add_project, .names = { .kind = NAMES_FULL },
       .text = "make a key on this machine, and get a certificate for it. NAMES are host names, IP "
               "addresses, URIs or e-mail addresses, separated by commas",
       .options = { &opt_its_environment, &opt_dir, &opt_ttl, &opt_ca },
       .would = "issue a certificate for $1" },
     { "list", VERB_READS, .method = "GET", .path = "/v1/certificates?environment",
-      .prepare = add_project, .print = print_certificates, .names = { NAMES_FULL },
+      .prepare = add_project, .print = print_certificates, .names = { .kind = NAMES_FULL },
       .text = "list the certificates, who has them, and who serves them",
       .options = { &opt_its_environment } },
     { "revoke SERIAL", VERB_DESTROYS, .method = "POST", .path = "/v1/certificates/$1/revoke",
@@ -139,7 +139,7 @@ static const struct cli_verb certificate_verbs[] = {
     { "trust CA", VERB_READS, print_trust, .method = "GET", .path = "/v1/pki/$1/trust",
       .anonymous = true, .text = "print the certificates that clients should trust, in PEM" },
     { "acme", VERB_READS, .method = "POST", .path = "/v1/certificates/acme?environment",
-      .body = "{ca}", .prepare = add_project, .names = { NAMES_FULL },
+      .body = "{ca}", .prepare = add_project, .names = { .kind = NAMES_FULL },
       .says = "directory  {directory}\nkey ID     {key_id}\nHMAC key   {hmac_key}",
       .text = "print what an ACME client needs in order to act as this project's key; the HMAC key "
               "is a secret",
