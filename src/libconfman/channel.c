@@ -190,6 +190,7 @@ static void connected(struct channel *k)
     (void)ignored;
     k->state = CHANNEL_SHAKING;
     k->tls = tls_open(k->client->tls, named ? a.host : "localhost");
+    tls_resume(k->tls, k->address);
     if (tls_start(k->tls, &k->wire) != ERR_OK)
         broke(k, tls_why(k->tls));
 }

@@ -14,6 +14,7 @@ struct tls {
     enum tls_name named_by;
     bool nameless; /* no authority vouches for the names in the peer's certificate */
     char why[256];
+    char *server; /* see tls_resume */
 };
 
 struct tls *tls_open(struct tls_context *c, const char *host)
@@ -44,9 +45,22 @@ struct tls *tls_open(struct tls_context *c, const char *host)
     return t;
 }
 
+void tls_resume(struct tls *t, const char *address)
+{
+    const char *host = SSL_get_servername(t->ssl, TLSEXT_NAMETYPE_host_name);
+    CHECK(!t->server && asprintf(&t->server, "%s %s", host ? host : "", address) > 0);
+    tls_offer_session(t->ssl, t->server);
+}
+
+bool tls_is_resumed(const struct tls *t)
+{
+    return SSL_session_reused(t->ssl);
+}
+
 void tls_close(struct tls *t)
 {
     SSL_free(t->ssl);
+    free(t->server);
     free(t);
 }
 

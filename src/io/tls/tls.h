@@ -85,6 +85,11 @@ enum err tls_self_signed(const char *cert_file, const char *key_file, const char
 /* host: for a client, what the certificate must name; NULL for a server. */
 struct tls *tls_open(struct tls_context *c, const char *host);
 void tls_close(struct tls *t);
+/* Client, before tls_start: offers the context's last session with this address and host, and keeps
+ * the next one. The connection must stay on the context's thread. A resumed handshake shows no
+ * certificate; sessions end when it expires, or when the context reads its files again. */
+void tls_resume(struct tls *t, const char *address);
+bool tls_is_resumed(const struct tls *t);
 
 /* Takes what came from the peer, appends what it says in plain, and to wire what must be sent.
  * ERR_IO: broken (send what is in wire, then close). *ended: the peer has said goodbye. */

@@ -29,6 +29,8 @@ bool tls_is_usable_key(const EVP_PKEY *key);
 SSL_CTX *tls_new_mutual_context(bool client);
 /* a server's: which sessions may be taken up again */
 void tls_enable_session_tickets(SSL_CTX *ctx);
+/* The client's side of tls_resume. `server` must live as long as the connection. */
+void tls_offer_session(SSL *ssl, char *server);
 /* Appends, as DER, the CAs between the peer's certificate and the trust anchor. */
 void tls_append_peer_intermediate_certs(const SSL *ssl, struct buf *out);
 

@@ -2,8 +2,10 @@
  * chain. Each ticket therefore records when that chain expires, and is not accepted afterwards. A
  * change of the trusted CAs or the revocations also invalidates tickets: it creates a new TLS
  * context, which cannot decrypt the tickets of the old one. */
+#include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include "base/check.h"
 #include "io/tls/tls_int.h"
 
 /* Returns the earliest expiry in the peer's certificate chain, or INT64_MAX if there is no
@@ -102,4 +104,91 @@ void tls_enable_session_tickets(SSL_CTX *ctx)
      * checks that the certificate has not expired, which the cache would not do. */
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_session_ticket_cb(ctx, write_ticket, read_ticket, NULL);
+}
+
+/* ---- the client's side ---- */
+
+enum { SESSIONS_MAX = 32 };
+
+/* The last session with each server. They belong to their SSL_CTX. */
+struct sessions {
+    struct session {
+        char *server;
+        SSL_SESSION *last;
+        int64_t ends_s; /* when the server's certificate chain expires */
+    } all[SESSIONS_MAX];
+    size_t added;
+};
+
+static CRYPTO_ONCE sessions_once = CRYPTO_ONCE_STATIC_INIT;
+static int sessions_index;
+
+static void forget_session(struct session *s)
+{
+    free(s->server);
+    SSL_SESSION_free(s->last);
+    *s = (struct session){ .server = NULL };
+}
+
+static void free_sessions(void *parent, void *data, CRYPTO_EX_DATA *all, int index, long n, void *p)
+{
+    struct sessions *sessions = data;
+    (void)parent, (void)all, (void)index, (void)n, (void)p;
+    for (size_t i = 0; sessions && i < SESSIONS_MAX; i++)
+        forget_session(&sessions->all[i]);
+    free(sessions);
+}
+
+static void make_sessions_index(void)
+{
+    sessions_index = SSL_CTX_get_ex_new_index(0, NULL, NULL, NULL, free_sessions);
+}
+
+/* Returns the place for the connection's server, which may be taken from the oldest one. */
+static struct session *find_session(const SSL *ssl)
+{
+    struct sessions *sessions = SSL_CTX_get_ex_data(SSL_get_SSL_CTX(ssl), sessions_index);
+    const char *server = SSL_get_app_data(ssl);
+    for (size_t i = 0; i < SESSIONS_MAX; i++)
+        if (sessions->all[i].server && strcmp(sessions->all[i].server, server) == 0)
+            return &sessions->all[i];
+    struct session *s = &sessions->all[sessions->added++ % SESSIONS_MAX];
+    forget_session(s);
+    s->server = strdup(server);
+    CHECK(s->server != NULL);
+    return s;
+}
+
+/* Connections and the context exchange only copies, because OpenSSL invalidates the session of a
+ * connection that breaks. */
+static int keep_session(SSL *ssl, SSL_SESSION *session)
+{
+    struct session *s = SSL_get_app_data(ssl) ? find_session(ssl) : NULL;
+    /* A resumed session has no chain, so it may only replace the one that it comes from. */
+    if (!s ||
+        (SSL_session_reused(ssl) && (!s->last || X509_cmp(SSL_SESSION_get0_peer(s->last),
+                                                          SSL_SESSION_get0_peer(session)) != 0)))
+        return 0;
+    if (!SSL_session_reused(ssl))
+        s->ends_s = chain_ends_s(ssl);
+    SSL_SESSION_free(s->last);
+    s->last = SSL_SESSION_dup(session);
+    return 0;
+}
+
+void tls_offer_session(SSL *ssl, char *server)
+{
+    SSL_CTX *ctx = SSL_get_SSL_CTX(ssl);
+    CHECK(CRYPTO_THREAD_run_once(&sessions_once, make_sessions_index) && sessions_index >= 0);
+    if (!SSL_CTX_get_ex_data(ctx, sessions_index)) {
+        struct sessions *sessions = calloc(1, sizeof(*sessions));
+        CHECK(sessions && SSL_CTX_set_ex_data(ctx, sessions_index, sessions) == 1);
+        SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
+        SSL_CTX_sess_set_new_cb(ctx, keep_session);
+    }
+    CHECK(SSL_set_app_data(ssl, server) == 1);
+    const struct session *s = find_session(ssl);
+    SSL_SESSION *copy = s->last && s->ends_s > time(NULL) ? SSL_SESSION_dup(s->last) : NULL;
+    CHECK(!copy || SSL_set_session(ssl, copy) == 1);
+    SSL_SESSION_free(copy);
 }

@@ -114,6 +114,43 @@ TEST(tls_files_are_read_again_when_they_change)
     remove_files();
 }
 
+static bool resumes(struct tls_context *client, struct tls_context *server, const char *host,
+                    const char *address)
+{
+    struct tls *a = tls_open(client, host), *b = tls_open(server, NULL);
+    tls_resume(a, address);
+    bool resumed = shake_hands(a, b) && tls_is_resumed(a) && tls_is_resumed(b);
+    tls_close(a);
+    tls_close(b);
+    return resumed;
+}
+
+TEST(tls_client_resumes_with_the_same_server_and_files)
+{
+    static const char *const versions[] = { "TLS1.2", "TLS1.3" };
+    for (int i = 0; i < 2; i++) {
+        char why[TLS_WHY_MAX];
+        struct tls_context *server, *client;
+        bool again;
+        EXPECT(make_files());
+        struct tls_options o = { .cert_file = cert, .key_file = key, .version_max = versions[i] };
+        struct tls_options of_client = { .ca_file = cert, .client = true };
+        EXPECT(tls_context_open(&o, &server, why) == ERR_OK);
+        EXPECT(tls_context_open(&of_client, &client, why) == ERR_OK);
+        for (int n = 0; n < 4; n++) {
+            EXPECT(resumes(client, server, "10.1.2.3", "a:1") == (n > 0));
+            EXPECT(resumes(client, server, "10.1.2.3", "a:2") == (n > 0));
+        }
+        EXPECT(!resumes(client, server, "10.1.2.4", "a:1"));
+        EXPECT(rename(other_cert, cert) == 0);
+        EXPECT(tls_context_refresh(client, &again, why) == ERR_OK && again);
+        EXPECT(!resumes(client, server, "10.1.2.3", "a:1"));
+        tls_context_close(server);
+        tls_context_close(client);
+        remove_files();
+    }
+}
+
 static size_t read_text(const char *path, char *out, size_t size)
 {
     FILE *f = fopen(path, "r");
