@@ -160,6 +160,8 @@ class Relay:
         self.member, self.port = member, free_port()
         self.url = "https://127.0.0.1:%d" % self.port
         self.thread = None
+        self.received = 0   # bytes from the member
+        self.beginnings = {}    # the first bytes from the member, for each connection
 
     def open(self):
         if not self.thread:
@@ -184,6 +186,9 @@ class Relay:
                 continue
             with contextlib.suppress(OSError):
                 if data := ready.recv(65536):
+                    if (beginning := self.beginnings.get(ready)) is not None:
+                        self.received += len(data)
+                        beginning += data[:4096 - len(beginning)]
                     peers[ready].sendall(data)
                     continue
             peers.pop(peers[ready]).close()
@@ -201,6 +206,27 @@ class Relay:
         for s in (near, far):
             s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         peers.update({near: far, far: near})
+        self.beginnings[far] = bytearray()
+
+    def handshakes(self):
+        """For each TLS 1.3 handshake, whether it has resumed a session."""
+        return [is_resumed(bytes(data)) for data in list(self.beginnings.values()) if data]
+
+
+def is_resumed(records):
+    """Whether a ServerHello has the extension pre_shared_key (RFC 8446 4.1.3)."""
+    def number(data, at, size=2):
+        return int.from_bytes(data[at:at + size], "big")
+    while records:
+        size = 5 + number(records, 3)
+        record, records = records[:size], records[size:]
+        if record[0] == 22 and number(record, 5, 1) == 2:
+            extensions = record[49 + number(record, 43, 1):]
+            while extensions:
+                if number(extensions, 0) == 41:
+                    return True
+                extensions = extensions[4 + number(extensions, 2):]
+    return False
 
 
 class Program:

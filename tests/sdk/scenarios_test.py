@@ -20,7 +20,7 @@ from lib.sdk_scenarios import DEFAULTS, DELETE, SCENARIOS, TOKEN_WORDS, Runner, 
 from sdk.scenarios.team import Team
 
 for subject in ("flags", "providers", "writes", "balancing", "tokens", "large", "outage",
-                "projects", "locks", "outcomes"):
+                "projects", "locks", "outcomes", "reconnects"):
     importlib.import_module("sdk.scenarios." + subject)
 
 
