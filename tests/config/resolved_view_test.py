@@ -225,6 +225,26 @@ class ViewTest(Case):
         s.ack(error="no")
         self.assertEqual(self.states(), [("failed", False)])
 
+    def test_a_current_digest_spares_the_configs(self):
+        def resume(digest):
+            s = Subscriber(self, self.prefix + "&runs=0&digest=" + digest, "app; instance=1")
+            return s, s.next("view")
+        self.put("password", self.rotate("first"))
+        digest = Subscriber(self, self.prefix).next("view")["digest"]
+        s, view = resume(digest)
+        self.assertEqual((view["full"], view["configs"], view["digest"]), (False, [], digest))
+        self.assertEqual(self.states(), [("silent", False)])
+        s.revision = view["revision"]
+        s.ack()
+        self.assertEqual(self.states(), [("running", False)])
+        self.rotate("second")
+        view = s.next("view")
+        self.assertEqual([c["value"] for c in view["configs"]], ["second"])
+        for sent, full in (digest, True), ("other", True), (view["digest"], False):
+            self.assertEqual(resume(sent)[1]["full"], full)
+        for query in "digest=a", "resolve=true&digest=" + "a" * 65:
+            self.assertEqual(curl(self.node.url + "/v1/subscribe?key=a&" + query).status, 400)
+
     def test_reads_are_shared_and_only_made_when_needed(self):
         self.put("a", 1)
         many = [Subscriber(self, self.prefix) for _ in range(10)]

@@ -29,6 +29,7 @@ enum {
     /* If a subscription's first message is larger than this, it is sent only when enough memory is
      * free. Later messages are not checked. */
     SMALL_VIEW = 64 << 10,
+    DIGEST_BYTES = 17, /* 16 hex digits and a NUL */
 };
 
 /* A link in a circular list. An unlinked element points to itself. */
@@ -69,11 +70,12 @@ struct resolved_subscriber {
     struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
     uint64_t waves; /* hash of the set of rollouts whose new values the client was last sent */
     int64_t runs;   /* The revision that the client is using, according to its subscribe message. */
-    uint64_t barrier;       /* the read barrier to pass before the first message; 0 for none */
-    int64_t since_ms;       /* when the client subscribed */
-    int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
-    int64_t retry_ms;       /* time of the next attempt to send the update */
-    bool forced;            /* send the next message even if no config has changed */
+    char digest[DIGEST_BYTES]; /* from the subscribe message; empty if the client has no configs */
+    uint64_t barrier;          /* the read barrier to pass before the first message; 0 for none */
+    int64_t since_ms;          /* when the client subscribed */
+    int64_t waits_since_ms;    /* when the pending update first had to wait; 0 if it has not */
+    int64_t retry_ms;          /* time of the next attempt to send the update */
+    bool forced;               /* send the next message even if no config has changed */
     /* True if this subscription must send a progress message, even if no config has changed. It is
      * set when flags are sent on the same stream. The client holds those flags back until it knows
      * that its configs are current up to the same revision, and the progress message tells it
@@ -335,14 +337,15 @@ static void send_owed_progress(struct resolved_subscriber *v)
     v->owes_progress = false;
 }
 
-static void send_view(struct resolved_subscriber *v, struct buf *configs)
+static void send_view(struct resolved_subscriber *v, struct buf *configs, bool full,
+                      const char *digest)
 {
     struct subscription *u = v->subscription;
     struct node *n = u->stream->call->node;
     struct buf *b = subscription_begin_message(u, PUSH_VIEW);
     u->seen = kv_revision(n->machine.kv);
-    buf_format(b, "\"revision\":%lld,\"full\":%s,\"configs\":[", (long long)u->seen,
-               v->snapshot ? "false" : "true");
+    buf_format(b, "\"revision\":%lld,\"full\":%s,\"digest\":\"%s\",\"configs\":[",
+               (long long)u->seen, full ? "true" : "false", digest);
     buf_text(configs, "]}");
     push_send_message(u->stream, PUSH_VIEW, 0, buf_all(b), buf_all(configs));
     send_progress_of_flags(u->stream, u->seen);
@@ -394,7 +397,9 @@ static enum err send_difference(struct resolved_views *x, struct resolved_subscr
     struct buf *configs = &n->state.streams->subscriptions->tail;
     size_t size = (c->read.configs.n + 1) * sizeof(size_t), *sent = mem_alloc(&n->alloc, size);
     buf_shrink(configs, KEEP_BYTES);
-    size_t n_sent = encode_difference(v, &c->read, configs, sent);
+    const char *digest = arena_format(&n->turn, "%016llx", (unsigned long long)c->read.content);
+    bool resumes = !v->snapshot && strcmp(v->digest, digest) == 0;
+    size_t n_sent = resumes ? 0 : encode_difference(v, &c->read, configs, sent);
     bool fits = configs->len <= SMALL_VIEW || v->snapshot || admit_has_space_for_new_stream(n);
     enum err e = fits ? ERR_OK : ERR_ANSWERS_FULL;
     x->messages++;
@@ -404,7 +409,7 @@ static enum err send_difference(struct resolved_views *x, struct resolved_subscr
     if (e == ERR_OK && !v->snapshot)
         record_running_revision(v);
     if (e == ERR_OK && (configs->len || v->forced || needs_newer_revision(v, waves))) {
-        send_view(v, configs);
+        send_view(v, configs, !v->snapshot && !resumes, digest);
         v->waves = waves;
         v->forced = false;
     }
@@ -762,6 +767,8 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
     struct resolved_subscriber *v = subscription->resolved = mem_zero(&n->alloc, sizeof(*v));
     v->subscription = subscription;
     v->runs = m->runs;
+    if (m->digest.len == DIGEST_BYTES - 1)
+        memcpy(v->digest, m->digest.data, m->digest.len);
     v->since_ms = loop_now_ms(n->loop);
     v->barrier = replica_members(n)->alone ? 0 : read_barrier_begin(n);
     ring_init(&v->queue, v);

@@ -135,6 +135,12 @@ static void record_config(void *context, const struct push_view_config *config)
                                 .hash = config->hash,
                                 .template_hash = config->template_hash,
                                 .secrets_end = r->secrets.n };
+    uint64_t digest = config->digest;
+    for (size_t i = r->configs.n ? r->configs.items[r->configs.n - 1].secrets_end : 0;
+         i < r->secrets.n; i++)
+        digest = siphash((struct siphash_key){ digest, r->secrets.items[i]->secret.fingerprint },
+                         SPAN_NONE, SPAN_NONE);
+    r->content += digest;
     if (x->query->wants_values)
         copy.value = arena_copy(&r->arena, config->value);
     else

@@ -35,6 +35,7 @@ struct resolved_view_reader {
     VEC(struct span) keys; /* the store keys that were read to resolve references */
     int64_t valid_ms; /* how long the result stays valid if nothing is written; 0 for no limit */
     uint64_t digest;  /* hash of `configs` and `keys` */
+    uint64_t content; /* the sum of the configs' digests, which include their secrets' versions */
 };
 
 struct resolved_query {

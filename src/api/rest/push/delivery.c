@@ -107,12 +107,16 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
         *(span_is(name, "ns") ? &m->ns : &m->service) = value;
         return ERR_OK;
     }
+    if (span_is(name, "digest")) {
+        m->digest = value;
+        return ERR_OK;
+    }
     if (span_is(name, "topic"))
         return push_topic(value, m) ? ERR_OK
                                     : http_refuse(a->detail, ERR_BAD_REQUEST, "topic " PUSH_TOPICS);
     return http_refuse(a->detail, ERR_BAD_REQUEST,
                        "unknown query parameter; known are: topic key prefix flags environment own "
-                       "revision client instance service ns secrets resolve runs");
+                       "revision client instance service ns secrets resolve runs digest");
 }
 
 static enum err subscribe_call(struct asking *a)
@@ -137,7 +141,7 @@ static enum err subscribe_call(struct asking *a)
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     }
     bool asks = a->wants || a->push->secrets || a->push->resolve || a->push->has_runs ||
-                a->push->topic != PUSH_OF_CONFIGS;
+                a->push->digest.len || a->push->topic != PUSH_OF_CONFIGS;
     a->push->ask = asks ? PUSH_SUBSCRIBE : PUSH_PING;
     const char *why = asks ? push_wants(a->push, a->wants) : NULL;
     return why ? http_refuse(a->detail, ERR_BAD_REQUEST, why) : ERR_OK;

@@ -154,6 +154,8 @@ static enum err take_text(struct reading *r, const char *name, struct span text)
         m->ns = text;
     else if (strcmp(name, "reads") == 0)
         m->reads = text;
+    else if (strcmp(name, "digest") == 0)
+        m->digest = text;
     else if (strcmp(name, "error") == 0)
         m->error = text;
     else if (strcmp(name, "restart") == 0)
@@ -271,6 +273,10 @@ static const char *check_config_options(const struct push_message *m)
     if (m->resolve && (m->has_revision || m->has_reads || m->fresh))
         return "a subscription with resolve always starts with the whole state; leave out "
                "revision, reads and fresh";
+    if (m->digest.len && !m->resolve && m->topic != PUSH_OF_FLAGS)
+        return "digest belongs to a subscription with resolve, or to topic flags";
+    if (m->digest.len > PUSH_DIGEST_MAX)
+        return "a digest has at most 64 bytes; send the one from the last message";
     return NULL;
 }
 
@@ -761,6 +767,7 @@ void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, 
     jsonw_put_bool(&w, "resolve", true);
     jsonw_put_bool(&w, "restart", true);
     jsonw_put_bool(&w, "flags", true);
+    jsonw_put_bool(&w, "digest", true);
     jsonw_put_text_if_set(&w, "labels", labels);
     jsonw_put_text_if_set(&w, "project", project);
     places_write(&w, p);

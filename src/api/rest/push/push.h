@@ -32,6 +32,8 @@ enum push_topic {
     PUSH_OF_FLAGS
 };
 
+enum { PUSH_DIGEST_MAX = 64 };
+
 /* A parsed client message. push.def describes the fields of each message type. */
 struct push_message {
     enum push_client_type ask;
@@ -63,6 +65,7 @@ struct push_message {
     bool secrets; /* true if the client wants to be notified of changed secrets */
     /* The entries of the field "uses_secrets", as length-prefixed "NAMESPACE/PATH" strings. */
     struct span named_secrets;
+    struct span digest;  /* stands for the configs or flags that the client has; may be empty */
     struct span error;   /* in an ack message: why the client could not apply the revision */
     struct span restart; /* in an ack message: what the client cannot apply without a restart */
     struct span region;  /* the region that issued `revision`; empty if not given */
@@ -154,6 +157,8 @@ struct push_view_config {
     struct span name, json, value;
     uint8_t type;
     uint64_t hash; /* changes if the client must get the config again */
+    /* The same, but equal on all members. It leaves out a value that has a secret. */
+    uint64_t digest;
     /* A hash of the unresolved text of this config and of the configs that it refers to. */
     uint64_t template_hash;
     enum err err;       /* the error from resolving the config's references, or ERR_OK */

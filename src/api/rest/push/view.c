@@ -4,6 +4,7 @@
 #include "api/rest/push/push.h"
 #include "base/check.h"
 #include "base/hash.h"
+#include "base/siphash.h"
 
 static struct kv_range_result list_configs(const struct push_view_reader *reader,
                                            struct arena *arena)
@@ -39,6 +40,16 @@ static uint64_t hash_item(const struct config_item *item, uint64_t seed)
     return hash_bytes(span_text(item->template_hash ? item->template_hash : ""), hash);
 }
 
+/* A hash of a value that has a secret would allow offline guessing of the secret. */
+static uint64_t digest_item(const struct config_item *item)
+{
+    struct siphash_key key = { (uint64_t)item->revision, (uint64_t)item->updated_ms };
+    key.low = siphash(key, item->mark.key, item->environment);
+    key.low = siphash(key, span_text(item->unresolved ? item->unresolved : ""),
+                      span_text(item->template_hash ? item->template_hash : ""));
+    return siphash(key, item->secret ? SPAN_NONE : item->value, span_of(&item->type, 1));
+}
+
 /* True if the error is a temporary problem of this member, not a problem of the config. */
 static bool is_local_failure(enum err e)
 {
@@ -65,6 +76,7 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     struct push_view_config config = { .name = name,
                                        .json = buf_all(json),
                                        .hash = hash_item(&item, reader->seed),
+                                       .digest = digest_item(&item),
                                        .value = item.value,
                                        .type = item.type,
                                        .template_hash = r->template_hash,
