@@ -165,7 +165,7 @@ export interface Flags extends EventEmitter {
   track(metric: string, context: Context, value: number | boolean): void;
   /** Runs within each evaluation. A listener's first failure is reported; the result stays. */
   on(event: "evaluation", listener: (result: Evaluation, context: Context) => unknown): this;
-  /** Runs after flags have changed, and the cache file has been written. */
+  /** Runs after flags have changed. With fewer than 200, the cache file has been written too. */
   on(event: "change", listener: (names: readonly string[]) => unknown): this;
   /** Runs when the state of `status` has changed. */
   on(event: "status", listener: (status: FlagStatus) => unknown): this;

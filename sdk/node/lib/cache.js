@@ -4,6 +4,7 @@ const { createHash, randomUUID } = require("node:crypto");
 const fs = require("node:fs/promises");
 const { decrypt, encrypt } = require("./cipher");
 const { ConfmanError, messageOf } = require("./errors");
+const { offExit, onExit } = require("./exit");
 const { parseJson, stringifyJson } = require("./values");
 
 /**
@@ -22,6 +23,7 @@ const { parseJson, stringifyJson } = require("./values");
 const checksumHead = (rest) => `{"sha256":"${createHash("sha256").update(rest).digest("hex")}",`;
 const HEAD_SIZE = checksumHead("").length;
 
+const [ENTRIES_PER_STEP, PAUSE_STEP_MS, PAUSE_MAX_MS] = [200, 20, 2000];
 const DAMAGED = "it is damaged; it will be replaced when a server answers";
 
 /** @param {string | undefined} project */
@@ -29,6 +31,55 @@ const prefixOf = (project) => (project ? `${project}/` : "");
 
 /** @param {unknown} error */
 const isMissing = (error) => Object(error).code === "ENOENT";
+
+/**
+ * Combines the writes of a large file. A pause follows each write: none below 200 entries, and a
+ * second for 10,000. What changes during the pause is written at its end, or when the client closes
+ * or the process runs out of work.
+ */
+class Saver {
+  #write;
+  #writing = Promise.resolve();
+  #writtenAt = -Infinity;
+  #isClosed = false;
+  /** @type {NodeJS.Timeout | undefined} */
+  #timer;
+
+  /** @param {() => Promise<void>} write never rejects */
+  constructor(write) {
+    this.#write = write;
+  }
+
+  /** Resolves when the file is written, or at once during a pause.
+   * @param {number} entries */
+  async save(entries) {
+    const pause = Math.min(Math.floor(entries / ENTRIES_PER_STEP) * PAUSE_STEP_MS, PAUSE_MAX_MS);
+    const left = this.#writtenAt + pause - performance.now();
+    this.saveIn(left);
+    if (left <= 0) await this.flush();
+  }
+
+  /** @param {number} ms */
+  saveIn(ms) {
+    this.#timer ??= setTimeout(this.flush, Math.max(ms, 0)).unref();
+    onExit(this.flush);
+    if (this.#isClosed) void this.flush();
+  }
+
+  /** Writes what is due, after any write that is under way. */
+  flush = () => {
+    if (!this.#timer) return this.#writing;
+    clearTimeout(this.#timer);
+    offExit(this.flush);
+    [this.#timer, this.#writtenAt] = [undefined, performance.now()];
+    return (this.#writing = this.#writing.then(this.#write));
+  };
+
+  close() {
+    this.#isClosed = true;
+    return this.flush();
+  }
+}
 
 /** Replaces the file atomically. It is encrypted if `cache` has a key.
  * @param {CacheFile} cache @param {object} content */
@@ -152,10 +203,9 @@ const readSecrets = async (cache) => cache.key && readConfigs(secretsFile(cache)
 });
 
 /** A secret that the server no longer gives must not come back from the cache.
- * @param {CacheFile} cache @param {Item[]} items the server's */
-async function dropWithdrawnSecrets(cache, items) {
-  const keys = new Set(items.filter((item) => item.unresolved !== undefined).map((i) => i.key));
-  if (!keys.size) return;
+ * @param {CacheFile} cache @param {Set<Item>} unresolved */
+async function dropWithdrawnSecrets(cache, unresolved) {
+  const keys = new Set([...unresolved].map((item) => item.key));
   const stored = await readSecrets(cache).catch(() => undefined);
   if (stored?.items.some((item) => item.secret && keys.has(item.key))) await removeSecrets(cache);
 }
@@ -194,6 +244,6 @@ async function readInstances(cache, service) {
 }
 
 module.exports = {
-  dropWithdrawnSecrets, prefixOf, readCache, readFlagsCache, readInstances, readSecrets,
+  Saver, dropWithdrawnSecrets, prefixOf, readCache, readFlagsCache, readInstances, readSecrets,
   servicePath, writeCache, writeFlagsCache, writeInstances,
 };

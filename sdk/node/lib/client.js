@@ -29,7 +29,8 @@ class Client extends EventEmitter {
   /** @type {Promise<void> | undefined} */
   #closing;
   /** An error of one subscription may quote a secret of another. */
-  #allItems = () => [...this.#streams].flatMap((stream) => stream.subscriber.items?.() ?? []);
+  #allItems = (onlySecrets = false) =>
+    [...this.#streams].flatMap((stream) => stream.subscriber.items?.(onlySecrets) ?? []);
 
   /** @param {import("./cluster").Cluster} cluster */
   constructor(cluster, reporter = new Reporter(cluster)) {

@@ -81,12 +81,21 @@ function decode({ status, headers, body }) {
 
 /** @param {boolean} secure @param {Settings["tls"]} tls */
 function createAgent(secure, tls) {
-  if (!tls) return new (secure ? https : http).Agent({ keepAlive: true });
-  // A resumed session would keep the certificates with which it began.
+  if (!secure) return new http.Agent({ keepAlive: true });
+  // The agent's own cache forgets a session when a connection breaks, and ignores new certificates.
   const agent = new https.Agent({ keepAlive: true, maxCachedSessions: 0 });
   const connect = Object(agent).createConnection.bind(agent);
+  /** @type {{context?: object, session?: Buffer}} */
+  let last = {};
   return Object.assign(agent, {
-    createConnection: (/** @type {object} */ options) => connect({ ...options, ...tls() }),
+    createConnection(/** @type {object} */ options) {
+      const current = tls?.();
+      const context = current?.secureContext;
+      // A session keeps the certificates with which it began, so it ends with their context.
+      const session = last.context === context ? last.session : undefined;
+      return connect({ ...options, ...current, session })
+        .on("session", (/** @type {Buffer} */ ticket) => (last = { context, session: ticket }));
+    },
   });
 }
 

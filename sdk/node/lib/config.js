@@ -2,9 +2,11 @@
 "use strict";
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
-const { dropWithdrawnSecrets, prefixOf, readCache, readSecrets, writeCache } = require("./cache");
+const {
+  Saver, dropWithdrawnSecrets, prefixOf, readCache, readSecrets, writeCache,
+} = require("./cache");
 const { ConfmanError, RestartNeeded, messageOf, report } = require("./errors");
-const { nest, redact } = require("./values");
+const { Nest, redact } = require("./values");
 
 /**
  * @typedef {import("./values").Item} Item
@@ -16,27 +18,23 @@ const { nest, redact } = require("./values");
 const ackText = (message) =>
   [...message.slice(0, 1000).replace(/[\p{Cc}\p{Cs}]/gu, " ")].slice(0, 500).join("");
 
-/** Lists the configs that were added, changed or deleted.
- * @param {Item[]} before @param {Item[]} after */
-function changedKeys(before, after) {
-  const changed = new Map(before.map((item) => [item.key, item]));
-  for (const item of after) {
-    if (isDeepStrictEqual(changed.get(item.key)?.value, item.value)) changed.delete(item.key);
-    else changed.set(item.key, item);
-  }
-  return [...changed.keys()].sort().join(", ");
-}
+/** @param {Item | undefined} item */
+const contentOf = (item) => item && [item.value, item.type === "bytes", item.unresolved];
 
 /** @template T */
 class Config extends EventEmitter {
   // The fields are private, so that logging a Config prints no secret.
   #current = /** @type {T} */ (undefined);
-  /** @type {Map<string, Item>} The server's last state, which may have been refused. */
-  #server = new Map();
-  /** @type {Item[] | undefined} The source of the snapshot. */
+  /** The server's last state, which may have been refused. */
+  #server = new Nest("");
+  /** @type {Map<string, Item> | undefined} The source of the snapshot. */
   #running;
-  /** @type {Item[]} The configs that the application may have seen last. */
-  #seen = [];
+  /** @type {Set<string>} The keys in which the two may differ. */
+  #touched = new Set();
+  /** @type {Item[]} */
+  #runningSecrets = [];
+  /** @type {Item[]} The secrets that the application may have seen last. */
+  #seenSecrets = [];
   #revision = 0;
   /** @type {{error?: string, restart?: string} | undefined} Why the last view was refused. */
   #verdict;
@@ -46,6 +44,8 @@ class Config extends EventEmitter {
   #client;
   #stream;
   #allItems;
+  #saver = new Saver(() => writeCache(this.#cache, [...this.#running?.values() ?? []],
+    this.#revision).catch(this.#onError));
   #onError = (/** @type {ConfmanError} */ error) => this.#report(error);
 
   /**
@@ -55,7 +55,7 @@ class Config extends EventEmitter {
    *   An empty prefix stands for that of the project.
    * @param {(configs: import("../index").Tree) => T | Promise<T>} validate
    * @param {(subscriber: import("./stream").Subscriber) => Stream} subscribe
-   * @param {() => Item[]} allItems returns the configs of all of the client's subscriptions
+   * @param {(onlySecrets?: boolean) => Item[]} allItems returns those of all subscriptions
    */
   constructor(client, source, validate, subscribe, allItems) {
     super();
@@ -70,7 +70,9 @@ class Config extends EventEmitter {
       kind: "view",
       subject: () => `${this.#subject} in ${cluster.environmentName()}`,
       cacheFile,
-      items: () => this.#seen,
+      items: (onlySecrets) => (onlySecrets ? this.#seenSecrets
+        : [...this.#seenSecrets, ...this.#server.items.values(), ...this.#running?.values() ?? []]),
+      finish: () => this.#saver.close(),
       query: () => ({ prefix, resolve: "true", runs: String(this.#revision) }),
       handle: (view) => this.#onView(view),
       fallback: (cause) => this.#startFromCache(cause),
@@ -131,20 +133,24 @@ class Config extends EventEmitter {
   async #onView({ revision, full, configs, warning }) {
     const { isMoving, isFirstMessage } = this.#stream;
     // After a renewed token, the server repeats what the application has already been told.
-    const before = isMoving && isFirstMessage ? new Map(this.#server) : undefined;
-    if (warning && !before) this.#report(new ConfmanError("warning", warning));
-    if (full) this.#server.clear();
-    for (const item of configs) {
-      if (item.deleted) this.#server.delete(item.key);
-      else this.#server.set(item.key, item);
+    const isRepeated = isMoving && isFirstMessage;
+    const before = isRepeated && this.#verdict ? new Map(this.#server.items) : undefined;
+    if (warning && !isRepeated) this.#report(new ConfmanError("warning", warning));
+    if (full || this.#server.prefix !== this.#prefix) {
+      for (const key of this.#running?.keys() ?? []) this.#touched.add(key);
+      this.#server = new Nest(this.#prefix, full ? [] : this.#server.items.values());
     }
-    if (this.#verdict && isDeepStrictEqual(before, this.#server)) {
+    for (const item of configs) {
+      this.#touched.add(item.key);
+      this.#server.update(item);
+    }
+    if (this.#verdict && isDeepStrictEqual(before, this.#server.items)) {
       return this.#acknowledge(revision, this.#verdict);
     }
-    const items = [...this.#server.values()];
     let error, restart, refusal;
     try {
-      await this.#apply(items, revision);
+      await this.#apply(this.#server, revision);
+      this.#touched.clear();
     } catch (cause) {
       if (cause instanceof RestartNeeded) {
         restart = ackText(cause.message);
@@ -155,9 +161,12 @@ class Config extends EventEmitter {
         refusal = new ConfmanError("refused", message, { cause: Object(cause).cause });
       }
     }
-    if (this.#source.cacheFile) {
-      const update = refusal ? dropWithdrawnSecrets : writeCache;
-      await update(this.#cache, items, revision).catch((failure) => this.#report(failure));
+    const { items, unresolved } = this.#server;
+    if (this.#source.cacheFile && !refusal) {
+      await this.#saver.save(items.size);
+    } else if (this.#source.cacheFile && unresolved.size) {
+      await this.#saver.flush(); // a later write would bring the secrets back
+      await dropWithdrawnSecrets(this.#cache, unresolved).catch(this.#onError);
     }
     this.#verdict = refusal && { error, restart };
     try {
@@ -176,14 +185,17 @@ class Config extends EventEmitter {
     });
   }
 
-  /** Makes items the running state, or changes nothing and throws the reason.
-   * @param {Item[]} items @param {number} revision */
-  async #apply(items, revision) {
-    const prefix = this.#prefix;
-    this.#seen = [...items, ...(this.#running ?? [])];
-    const tree = nest(items, prefix);
-    if (!this.#running || !isDeepStrictEqual(tree, nest(this.#running, prefix))) {
-      const before = this.#allItems(); // another Config may replace a secret during a callback
+  /** Makes these configs the running state, or changes nothing and throws the reason.
+   * @param {Nest} nest @param {number} revision */
+  async #apply(nest, revision) {
+    const running = this.#running ?? new Map();
+    const secrets = [...nest.secrets];
+    this.#seenSecrets = [...secrets, ...this.#runningSecrets];
+    const hasChanged = (/** @type {string} */ key) =>
+      !isDeepStrictEqual(contentOf(running.get(key)), contentOf(nest.items.get(key)));
+    if (!this.#running || [...this.#touched].some(hasChanged)) {
+      const tree = nest.tree();
+      const before = this.#allItems(true); // another Config may replace a secret during a callback
       const validate = this.#validate;
       let step = "validation";
       try {
@@ -193,16 +205,21 @@ class Config extends EventEmitter {
         await this.#swap(next);
       } catch (error) {
         if (error instanceof RestartNeeded && this.#running) {
-          const keys = changedKeys(this.#running, items);
+          const keys = [...this.#touched].filter(hasChanged).sort().join(", ");
           throw new RestartNeeded(`a restart is needed to apply ${keys}`);
         }
-        const all = [...new Set([...this.#seen, ...before, ...this.#allItems()])];
+        const all = [...new Set([...this.#seenSecrets, ...nest.items.values(), ...before,
+          ...this.#allItems()])];
         const cause = all.some((item) => item.secret) ? undefined : error;
         throw new Error(`${step} failed: ${redact(messageOf(error), all)}`, { cause });
       }
     }
-    this.#running = items;
-    this.#revision = revision;
+    for (const key of this.#touched) {
+      const item = nest.items.get(key);
+      if (item) running.set(key, item);
+      else running.delete(key);
+    }
+    [this.#running, this.#runningSecrets, this.#revision] = [running, secrets, revision];
   }
 
   /** @param {T} next */
@@ -249,8 +266,9 @@ class Config extends EventEmitter {
       const advice = cache.key ? "" : "; set CONFMAN_CACHE_KEY_FILE to cache them";
       if (secrets.length) file += ` (it lacks the secrets ${secrets.join(", ")}${advice})`;
       this.#source.cluster.project ??= project;
+      for (const { key } of items) this.#touched.add(key);
       // Without its secrets, the application does not run that revision.
-      await this.#apply(items, secrets.length ? 0 : revision);
+      await this.#apply(new Nest(this.#prefix, items), secrets.length ? 0 : revision);
     } catch (error) {
       const message = `${cause.message}; cannot start from ${file}: ${messageOf(error)}`;
       throw new ConfmanError(cause.code, message);

@@ -3,7 +3,7 @@
 "use strict";
 const { EventEmitter } = require("node:events");
 const { isDeepStrictEqual } = require("node:util");
-const { readFlagsCache, writeFlagsCache } = require("./cache");
+const { Saver, readFlagsCache, writeFlagsCache } = require("./cache");
 const { decode } = require("./cluster");
 const { ConfmanError, messageOf, report, statusOf } = require("./errors");
 const { offExit, onExit } = require("./exit");
@@ -44,13 +44,11 @@ class Flags extends EventEmitter {
   /** @type {WeakSet<Function>} */
   #failedHooks = new WeakSet();
   #restored = false;
-  #saving = Promise.resolve();
+  #saver = new Saver(() => this.#write());
   #saveFailed = false;
   #sending = Promise.resolve();
   /** Whether something was evaluated since the process last ran out of work. */
   #used = false;
-  /** @type {NodeJS.Timeout | undefined} */
-  #saveTimer;
   /** @type {NodeJS.Timeout | undefined} */
   #countsTimer;
   #client;
@@ -74,7 +72,7 @@ class Flags extends EventEmitter {
     this.#cluster = cluster;
     this.#allItems = allItems;
     this.#remote = new Remote(cluster, (error) => this.#report(error), () => {
-      this.#saveTimer ??= setTimeout(() => this.#save(), SAVE_DELAY_MS).unref();
+      if (cluster.settings.cacheFile) this.#saver.saveIn(SAVE_DELAY_MS);
     });
     this.#stream = subscribe({
       kind: "flags",
@@ -120,8 +118,7 @@ class Flags extends EventEmitter {
   static async close(flags) {
     clearInterval(flags.#countsTimer);
     offExit(flags.#beforeExit);
-    const saved = flags.#saveTimer ? flags.#save() : flags.#saving;
-    await Promise.all([flags.#stream.close(), saved, flags.#sendCounts()]);
+    await Promise.all([flags.#stream.close(), flags.#saver.close(), flags.#sendCounts()]);
   }
 
   /** @param {string} name @param {object} [context] */
@@ -268,7 +265,8 @@ class Flags extends EventEmitter {
 
   /** @param {Update} part */
   async #onUpdate(part) {
-    if (this.#stream.isFirstMessage) this.#parts = [];
+    const { isFirstMessage } = this.#stream;
+    if (isFirstMessage) this.#parts = [];
     this.#parts.push(part);
     if (part.more) return;
     const parts = this.#parts.splice(0);
@@ -279,7 +277,8 @@ class Flags extends EventEmitter {
       shared: Object.fromEntries(parts.flatMap(({ shared = {} }) => Object.entries(shared))),
       flags: parts.flatMap(({ flags }) => flags),
     });
-    if (changed.length || parts[0].full) await this.#save(); // the key may be another one
+    // A new connection may have another key.
+    if (changed.length || parts[0].full || isFirstMessage) await this.#save();
     this.#setStatus("ready");
     this.#stream.settle();
     const names = wasUsable ? changed : [...this.#set?.flags.keys() ?? []];
@@ -366,23 +365,23 @@ class Flags extends EventEmitter {
     this.#report(new ConfmanError(cause.code, message));
   }
 
-  /** Writes the cache file, after any write that is under way. */
-  #save() {
-    clearTimeout(this.#saveTimer);
-    this.#saveTimer = undefined;
-    if (!this.#cache.path) return this.#saving;
-    return (this.#saving = this.#saving.then(async () => {
-      const set = this.#set && {
-        environment: this.#environment,
-        shared: this.#set.sharedForms,
-        flags: [...this.#set.flags.values()].map(({ form }) => form),
-      };
+  async #save() {
+    if (this.#cluster.settings.cacheFile) await this.#saver.save(this.#set?.flags.size ?? 0);
+  }
+
+  async #write() {
+    const set = this.#set && {
+      environment: this.#environment,
+      shared: this.#set.sharedForms,
+      flags: [...this.#set.flags.values()].map(({ form }) => form),
+    };
+    try {
       await writeFlagsCache(this.#cache, set, this.#remote.save());
       this.#saveFailed = false;
-    }).catch((error) => {
-      if (!this.#saveFailed) this.#report(error);
+    } catch (error) {
+      if (!this.#saveFailed) this.#report(/** @type {ConfmanError} */ (error));
       this.#saveFailed = true;
-    }));
+    }
   }
 
   /** @param {string} name */
@@ -417,7 +416,6 @@ class Flags extends EventEmitter {
   /** Without this, the flags of a script that never closes its client would look unused. */
   #beforeExit = () => {
     if (this.#used && !this.#stream.isUnavailable) void this.#sendCounts();
-    if (this.#saveTimer) void this.#save();
     this.#used = false;
   };
 }

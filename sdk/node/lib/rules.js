@@ -9,7 +9,8 @@ const {
 /**
  * @typedef {import("../index").Evaluation} Evaluation
  * @typedef {{name: string, results: any[], rule: unknown, deleted?: boolean}} CompiledFlag
- * @typedef {{form: CompiledFlag, results: Evaluation[], rule: Rule, count: number}} Flag
+ * @typedef {{form: CompiledFlag, results: Evaluation[], rule?: Rule, count: number}} Flag
+ *   It gets its results and its rule at its first evaluation.
  * @typedef {{set: FlagSet, context: object, depth: number, prerequisites: Flag[] | undefined}} Run
  * @typedef {(root: any, run: Run) => any} Rule
  * @typedef {(...args: any[]) => Rule} Operation
@@ -84,9 +85,16 @@ function isIn(a, b) {
   return Array.isArray(b) && b.some((item) => isSame(a, item));
 }
 
+/** @param {Flag} flag */
+function prepare(flag) {
+  const { name, results, rule } = flag.form;
+  flag.results = results.map((result) => toEvaluation(name, result, "local"));
+  return (flag.rule = compile(rule));
+}
+
 /** @param {Flag} flag @param {Run} run */
 function resultOf(flag, run) {
-  const index = flag.rule(run.context, run);
+  const index = (flag.rule ?? prepare(flag))(run.context, run);
   return (typeof index === "number" && flag.results[index]) || giveUp();
 }
 
@@ -224,8 +232,7 @@ class FlagSet {
 
   /** @param {CompiledFlag} form */
   setFlag(form) {
-    const results = form.results.map((result) => toEvaluation(form.name, result, "local"));
-    this.flags.set(form.name, { form, results, rule: compile(form.rule), count: 0 });
+    this.flags.set(form.name, { form, results: [], rule: undefined, count: 0 });
   }
 
   /** Evaluates and counts a flag. Returns undefined if only the server can evaluate it.

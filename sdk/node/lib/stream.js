@@ -19,7 +19,8 @@ const { parseJson } = require("./values");
  *   that answers but does not deliver. With it, the start never fails.
  * @property {(cause: string) => void} [lost] is told when every member has failed after the start
  * @property {string} [cacheFile]
- * @property {() => import("./values").Item[]} [items] the configs that an error may quote
+ * @property {(onlySecrets: boolean) => import("./values").Item[]} [items] what an error may quote
+ * @property {() => Promise<void>} [finish] is awaited when the stream closes
  */
 
 const TOO_OLD = "the server is older than release 0.4; upgrade it";
@@ -88,6 +89,8 @@ class Stream {
     this.authorization = undefined;
     /** Whether the connection is being replaced for a renewed token, until its first message. */
     this.isMoving = false;
+    /** @type {string | undefined} The server's name for what the subscriber has. */
+    this.digest = undefined;
     this.move = () => {
       const isOutdated = cluster.tokens && this.authorization !== cluster.authorization;
       if (!isOutdated || !this.mailbox || this.closing) return;
@@ -129,7 +132,7 @@ class Stream {
   close() {
     if (!this.closing) {
       this.stop.abort();
-      this.closing = this.leave().finally(() => {
+      this.closing = Promise.all([this.leave(), this.subscriber.finish?.()]).then(() => {
         this.isMoving = false;
         this.cluster.tokens?.off("change", this.move);
         this.connection.abort();
@@ -191,6 +194,7 @@ class Stream {
     const inStream = error instanceof ServerError && !error.status;
     const denied = codeOf(error) === "denied";
     const invalid = statusOf(error) === 400 || codeOf(error) === "unknown_environment";
+    if (denied || invalid) this.digest = undefined; // the subscriber may drop its data
     this.foundSealed ||= codeOf(error) === "sealed";
     outage.answered ||= inStream;
     // A member without a leader may be the only one that answers.
@@ -285,9 +289,12 @@ class Stream {
     }
   }
 
-  /** @param {Endpoint} endpoint @param {AbortSignal} signal */
+  /** @param {Endpoint} endpoint @param {AbortSignal} signal
+   * @returns {Promise<AsyncIterable<string>>} */
   async subscribe(endpoint, signal) {
-    const path = `/v1/subscribe?${encodeQuery(this.subscriber.query())}`;
+    const { digest } = this;
+    const query = { ...this.subscriber.query(), ...(digest ? { digest } : {}) };
+    const path = `/v1/subscribe?${encodeQuery(query)}`;
     /** @type {import("./cluster").Request} */
     const request =
       { method: "GET", path, identity: this.identity, background: !this.holdsProcess };
@@ -295,6 +302,10 @@ class Stream {
     this.authorization = request.authorization;
     if (response.statusCode === 200) return response.setEncoding("utf8");
     const reply = await readReply(response);
+    if (digest && reply.status === 400) { // a member of release 0.4 does not know the parameter
+      this.digest = undefined;
+      return this.subscribe(endpoint, signal);
+    }
     if (/unknown query parameter|topic must be/.test(reply.body)) throw new Error(TOO_OLD);
     decode(reply);
     throw new Error(`unexpected status ${reply.status}`);
@@ -323,7 +334,9 @@ class Stream {
       }
       const isFirst = !this.started;
       this.lostAt = Infinity;
+      this.digest = undefined; // if the subscriber fails, nobody knows what it has
       await this.cluster.deliver(() => subscriber.handle(message));
+      this.digest = message.digest;
       this.isFirstMessage = false;
       this.isMoving &&= this.connection.signal.aborted;
       // Lets the application add its listeners before the next message is handled.

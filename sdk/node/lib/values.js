@@ -31,6 +31,11 @@ function parseJson(text) {
 
 /** @param {unknown} value */
 function stringifyJson(value) {
+  try {
+    return JSON.stringify(value);
+  } catch {
+    // Only a value with a bigint needs the replacer, which is several times as slow.
+  }
   const text = JSON.stringify(value, (_, v) => (typeof v === "bigint" ? `${MARKER}${v}` : v));
   return text.replace(new RegExp(`"${MARKER}(-?\\d+)"`, "g"), "$1");
 }
@@ -39,40 +44,131 @@ function stringifyJson(value) {
 const isFolder = (value) =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !Buffer.isBuffer(value);
 
-/** Unlike an assignment, this is safe for the name __proto__.
- * @param {Tree} folder @param {string} name @param {unknown} value */
-const define = (folder, name, value) => Object.defineProperty(folder, name,
-  { value, enumerable: true, writable: true, configurable: true });
+/** @param {Item} item */
+const isMutable = ({ type, value }) => type === "bytes" || typeof value === "object";
+
+/** Copies a JSON value, many times faster than structuredClone.
+ * @param {any} value @returns {any} */
+function copyOf(value) {
+  if (typeof value !== "object" || value === null) return value;
+  if (Array.isArray(value)) return value.map(copyOf);
+  const copy = { ...value }; // has its own __proto__ if the value has, so assigning to it is safe
+  for (const name of Object.keys(copy)) copy[name] = copyOf(copy[name]);
+  return copy;
+}
 
 /** @param {Item} item */
 const valueOf = ({ type, value }) =>
-  (type === "bytes" ? Buffer.from(value, "base64") : structuredClone(value));
+  (type === "bytes" ? Buffer.from(value, "base64") : copyOf(value));
 
-/** Turns items into a new tree. A longer key is merged into the JSON object of a shorter one.
- * @param {Item[]} items @param {string} prefix */
-function nest(items, prefix) {
-  /** @type {Tree} */
-  const root = {};
-  const scalars = new Set();
-  for (const item of [...items].sort((a, b) => (a.key < b.key ? -1 : 1))) {
-    if (item.unresolved !== undefined) {
-      throw new Error(`config ${item.key} cannot be resolved: ${item.unresolved}`);
-    }
-    const names = item.key.slice(prefix.length).split("/");
-    let [folder, path] = [root, prefix];
-    for (const name of names.slice(0, -1)) {
-      if (scalars.has(path + name)) {
-        throw new Error(`config ${path}${name} is not a JSON object, so it cannot contain ` +
-          `${item.key}; rename or delete one of them`);
-      }
-      if (!Object.hasOwn(folder, name) || !isFolder(folder[name])) define(folder, name, {});
-      [folder, path] = [/** @type {Tree} */ (folder[name]), `${path}${name}/`];
-    }
-    const value = valueOf(item);
-    define(folder, names[names.length - 1], value);
-    if (!isFolder(value)) scalars.add(item.key);
+class Folder {
+  constructor() {
+    /** @type {Map<string, Item>} */
+    this.items = new Map();
+    /** @type {Map<string, Folder>} */
+    this.folders = new Map();
+    /** @type {{names: string[], values: unknown[], copied: string[]} | undefined}
+     *   The sorted names, their values, and the names of the values that can be changed. */
+    this.layout = undefined;
   }
-  return root;
+
+  /** @param {string} name @param {Item | undefined} item */
+  set(name, item) {
+    const [before, { layout }] = [this.items.get(name), this];
+    if (item) this.items.set(name, item);
+    else this.items.delete(name);
+    if (layout && before && item && isMutable(before) === isMutable(item)) {
+      layout.values[layout.names.indexOf(name)] = item.value;
+    } else {
+      this.layout = undefined;
+    }
+  }
+
+  #arrange() {
+    const { items, folders } = this;
+    const names = [...new Set([...items.keys(), ...folders.keys()])].sort();
+    const copied = [...items].filter(([, item]) => isMutable(item)).map(([name]) => name);
+    return { names, values: names.map((name) => items.get(name)?.value), copied };
+  }
+
+  /** @param {Tree} [base] the JSON object into which the folder is merged @returns {Tree} */
+  build(base) {
+    const { names, values, copied } = (this.layout ??= this.#arrange());
+    // Without a prototype, an object takes many properties faster, and __proto__ like any other.
+    const tree = Object.assign(Object.create(null), base);
+    for (let i = 0; i < names.length; i++) tree[names[i]] = values[i];
+    for (const name of copied) tree[name] = valueOf(/** @type {Item} */ (this.items.get(name)));
+    for (const [name, folder] of this.folders) {
+      const item = this.items.get(name);
+      const inner = item ? tree[name] : base && Object.hasOwn(base, name) && base[name];
+      if (item && !isFolder(inner)) {
+        throw new Error(`config ${item.key} is not a JSON object, so it cannot contain ` +
+          `${folder.anyKey()}; rename or delete one of them`);
+      }
+      tree[name] = folder.build(isFolder(inner) ? inner : undefined);
+    }
+    return Object.setPrototypeOf(tree, Object.prototype);
+  }
+
+  /** @returns {string} */
+  anyKey() {
+    const [[item], [folder]] = [this.items.values(), this.folders.values()];
+    return item ? item.key : folder.anyKey();
+  }
+}
+
+/** The configs below a prefix. A longer key is merged into the JSON object of a shorter one. */
+class Nest {
+  #root = new Folder();
+
+  /** @param {string} prefix @param {Iterable<Item>} items */
+  constructor(prefix, items = []) {
+    this.prefix = prefix;
+    /** @type {Map<string, Item>} */
+    this.items = new Map();
+    /** @type {Set<Item>} */
+    this.secrets = new Set();
+    /** @type {Set<Item>} */
+    this.unresolved = new Set();
+    for (const item of items) this.update(item);
+  }
+
+  /** @param {Item} item */
+  update(item) {
+    const before = this.items.get(item.key);
+    if (before) for (const set of [this.secrets, this.unresolved]) set.delete(before);
+    if (item.deleted) {
+      this.items.delete(item.key);
+    } else {
+      this.items.set(item.key, item);
+      if (item.secret) this.secrets.add(item);
+      if (item.unresolved !== undefined) this.unresolved.add(item);
+    }
+    place(this.#root, item.key.slice(this.prefix.length).split("/"), 0, item);
+  }
+
+  /** It shares no object with another tree, because the application may keep or change it. */
+  tree() {
+    const [item] = this.unresolved;
+    if (item) throw new Error(`config ${item.key} cannot be resolved: ${item.unresolved}`);
+    return this.#root.build();
+  }
+}
+
+/** @param {Folder} folder @param {string[]} names @param {number} depth @param {Item} item */
+function place(folder, names, depth, item) {
+  const name = names[depth];
+  if (depth === names.length - 1) {
+    folder.set(name, item.deleted ? undefined : item);
+    return;
+  }
+  const known = folder.folders.get(name);
+  const inner = known ?? new Folder();
+  place(inner, names, depth + 1, item);
+  if (!inner.items.size && !inner.folders.size) folder.folders.delete(name);
+  else if (known) return;
+  else folder.folders.set(name, inner);
+  folder.layout = undefined;
 }
 
 /** Returns the text of all strings and numbers within a value.
@@ -126,4 +222,4 @@ function notify(emitter, event, args, subject, allItems, onError) {
   }
 }
 
-module.exports = { parseJson, stringifyJson, nest, notify, redact, valueOf };
+module.exports = { Nest, parseJson, stringifyJson, notify, redact, valueOf };

@@ -13,9 +13,10 @@ const { readCache, writeCache } = require("../lib/cache");
 const { Cluster, backoff } = require("../lib/cluster");
 const { resolveOptions } = require("../lib/options");
 const { EventParser, Stream } = require("../lib/stream");
-const { nest, parseJson, redact, stringifyJson } = require("../lib/values");
+const { Nest, parseJson, redact, stringifyJson } = require("../lib/values");
 const { folder, items, scripted, view } = require("./scripted");
 
+const nest = (given, prefix) => new Nest(prefix, given).tree();
 const basic = (login) => `Basic ${Buffer.from(login).toString("base64")}`;
 
 test("keys are nested, and a longer key wins", () => {

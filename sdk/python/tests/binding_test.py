@@ -8,7 +8,7 @@ from unittest import mock
 
 import confman
 from confman import _options
-from confman._binding import describe, make_binder, nest
+from confman._binding import Tree, describe, make_binder
 from confman._cache import ConfigCache, Owner
 from confman._cipher import Cipher
 from pydantic import BaseModel, field_validator
@@ -17,6 +17,15 @@ from pydantic import BaseModel, field_validator
 def items(values, secret=()):
     return {key: {"key": key, "value": value, **({"secret": True} if key in secret else {})}
             for key, value in values.items()}
+
+
+def nest(prefix, given):
+    return Tree(prefix, ({**item, "key": key} for key, item in given.items())).document()
+
+
+def write(cache, revision, given):
+    cache.update(revision, given, given)
+    cache.write()
 
 
 class NestTest(unittest.TestCase):
@@ -84,7 +93,7 @@ class CacheTest(unittest.TestCase):
 
     def test_round_trip_without_secrets(self):
         self.assertIsNone(self.cache.read_plain())
-        self.cache.write(7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]))
+        write(self.cache, 7, items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]))
         self.assertEqual(self.cache.read_plain(), ("", 7, items({"app/a": 1}), ["app/b"]))
         self.assertEqual(os.listdir(self.path.parent), ["cache"])
         with self.assertRaisesRegex(confman.CacheError, "another environment"):
@@ -94,7 +103,7 @@ class CacheTest(unittest.TestCase):
         def cache(key, owner=Owner("default", "app", "k8s web")):
             return ConfigCache(self.path, lambda: owner, "", Cipher(self.key_file(key)))
         given, key = items({"app/a": 1, "app/b": "hunter2"}, ["app/b"]), bytes(range(32))
-        cache(key).write(7, given)
+        write(cache(key), 7, given)
         self.assertFalse(any(b"hunter2" in f.read_bytes() for f in self.path.parent.iterdir()))
         self.assertEqual(cache(key.hex().encode() + b"\n", Owner("default")).read_encrypted(),
                          ("app", 7, given, []))
@@ -102,7 +111,7 @@ class CacheTest(unittest.TestCase):
                             (cache(key, Owner("default", "pay")), 'the project "app"'),
                             (cache(key, Owner("default", "", "k8s job")), 'subject "k8s web"')):
             self.assertRaisesRegex(confman.CacheError, said, other.read_encrypted)
-        self.cache.write(8, given)      # without a key, which must not leave the older secrets
+        write(self.cache, 8, given)      # without a key, which must not leave the older secrets
         self.assertIsNone(cache(key).read_encrypted())
 
     def test_bad_key_files(self):
@@ -111,7 +120,7 @@ class CacheTest(unittest.TestCase):
             self.assertRaisesRegex(ValueError, said, confman.Client, cache_key_file=path)
 
     def test_checksum(self):
-        self.cache.write(7, items({"app/a": "right"}))
+        write(self.cache, 7, items({"app/a": "right"}))
         good = self.path.read_text()
         self.path.write_text(good.replace("right", "wrong"))
         with self.assertRaisesRegex(confman.CacheError, "is damaged"):

@@ -1,4 +1,5 @@
 """Single reads and writes, when a server fails."""
+import select
 import socket
 from unittest import mock
 
@@ -26,6 +27,29 @@ class ChangesTest(Case):
             with self.assertRaisesRegex(confman.OutcomeUnknownError, "may have been applied"):
                 client.transact([confman.Put("a", 1)])
             self.assertEqual(calls, ["/v1/txn"])
+
+    def test_writes_share_a_connection_that_is_open(self):
+        self.enterContext(mock.patch("confman._transport._IDLE_BEFORE_WRITE_MAX_S", SECONDS))
+        connections = []
+        self.server.on_post = lambda handler: connections.append(handler.connection)
+        for _ in range(3):
+            self.client.delete("a")
+        connections[0].shutdown(socket.SHUT_WR)
+        (idle, _), = self.client._transport._idle[self.client._transport.preferred]
+        select.select([idle.sock], [], [], SECONDS)
+        self.client.delete("a")
+        self.assertEqual([c is connections[0] for c in connections], [True, True, True, False])
+
+    def test_write_on_a_kept_connection_is_not_repeated(self):
+        self.enterContext(mock.patch("confman._transport._IDLE_BEFORE_WRITE_MAX_S", SECONDS))
+        self.client.delete("a")
+        self.server.on_post = lambda handler: handler.connection.shutdown(socket.SHUT_WR)
+        with self.assertRaises(confman.OutcomeUnknownError):
+            self.client.transact([confman.Put("a", 1)])
+        self.server.on_post = lambda handler: None
+        self.client.delete("a")
+        self.assertEqual(sum(map(bool, self.posts(3))), 1)
+        self.assertTrue(self.server.posts.empty())
 
     def test_write_leaves_a_member_without_a_leader(self):
         def answer(handler):

@@ -1,13 +1,14 @@
 """Turns the configs below a prefix into the application's type."""
 import base64
 import contextvars
-import copy
 import dataclasses
+import functools
 import inspect
+import marshal
 import os
 import sys
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, TypeVar, cast, get_origin
 
 from ._errors import ConfigError, ConfmanError
@@ -16,6 +17,8 @@ T = TypeVar("T")
 Item = dict[str, Any]       # a config as the server sends it
 Document = dict[str, Any]
 Schema = type[T] | Callable[[Document], T]
+
+_NO_CONFIG = object()
 
 
 @dataclasses.dataclass(repr=False)
@@ -43,26 +46,101 @@ def item_value(key: str, item: Item) -> Any:
     if "unresolved" in item:
         raise ConfigError(f"config {key} cannot be resolved: {item['unresolved']}")
     is_bytes = item.get("type") == "bytes"
-    return base64.b64decode(item["value"]) if is_bytes else copy.deepcopy(item["value"])
+    return base64.b64decode(item["value"]) if is_bytes else item["value"]
 
 
-def nest(prefix: str, items: Mapping[str, Item]) -> Document:
-    """Nests the keys at each slash. A longer key overrides a field of a JSON object."""
-    document: Document = {}
-    for key, item in sorted(items.items()):     # A key sorts before the keys below it.
-        value = item_value(key, item)
-        *folders, name = key[len(prefix):].split("/")
-        parent = document
-        for depth, folder in enumerate(folders, 1):
-            path = prefix + "/".join(folders[:depth])
-            if not isinstance(parent.setdefault(folder, {}), dict):
-                if path in items:
-                    raise ConfigError(f"config {path} is not a JSON object, so {key} cannot be "
-                                      "nested in it; delete or rename one of them")
-                parent[folder] = {}
-            parent = parent[folder]
-        parent[name] = value
-    return document
+def _copier(value: dict[str, Any] | list[Any]) -> Callable[[], Any]:
+    """Returns a function that makes deep copies, many times faster than copy.deepcopy."""
+    if any(type(v) in (dict, list) for v in (value.values() if isinstance(value, dict) else value)):
+        return functools.partial(marshal.loads, marshal.dumps(value))
+    return value.copy
+
+
+class _Folder:
+    __slots__ = "path", "values", "copiers", "folders", "is_sorted"
+
+    def __init__(self, path: str) -> None:
+        self.path = path
+        self.values: Document = {}      # has all names; one that is only a folder has _NO_CONFIG
+        self.copiers: dict[str, Callable[[], Any]] = {}     # of the objects and lists
+        self.folders: dict[str, _Folder] = {}
+        self.is_sorted = True
+
+
+class Tree:
+    """The configs below a prefix, nested at each slash. A longer key overrides a field of a JSON
+    object."""
+
+    def __init__(self, prefix: str, items: Iterable[Item] = ()) -> None:
+        self.prefix, self._root = prefix, _Folder(prefix)
+        self.items: dict[str, Item] = {}
+        self.unresolved: set[str] = set()
+        self.update(items)
+
+    def update(self, items: Iterable[Item]) -> None:
+        for item in items:
+            key = item["key"]
+            names = key[len(self.prefix):].split("/")
+            self.unresolved.discard(key)
+            if not item.get("deleted"):
+                self.items[key] = item
+                if "unresolved" in item:
+                    self.unresolved.add(key)
+                self._put(names, None if "unresolved" in item else item_value(key, item))
+            elif self.items.pop(key, None):
+                self._remove(names)
+
+    def _put(self, names: list[str], value: Any) -> None:
+        folder, name = self._root, names.pop()
+        for depth, step in enumerate(names, 1):
+            if step not in folder.folders:
+                folder.folders[step] = _Folder(self.prefix + "/".join(names[:depth]))
+                folder.is_sorted = False
+                folder.values.setdefault(step, _NO_CONFIG)
+            folder = folder.folders[step]
+        if name not in folder.values:
+            folder.is_sorted = False
+        folder.values[name] = value
+        if type(value) in (dict, list):
+            folder.copiers[name] = _copier(value)
+        else:
+            folder.copiers.pop(name, None)
+
+    def _remove(self, names: list[str]) -> None:
+        path = [self._root]
+        for step in names[:-1]:
+            path.append(path[-1].folders[step])
+        path[-1].values[names[-1]] = _NO_CONFIG
+        path[-1].copiers.pop(names[-1], None)
+        for folder, name in zip(reversed(path), reversed(names)):
+            if name in folder.folders and not folder.folders[name].values:
+                del folder.folders[name]
+            if name not in folder.folders and folder.values[name] is _NO_CONFIG:
+                del folder.values[name]
+
+    def document(self) -> Document:
+        """It shares nothing that can be changed with the tree or with another document, because
+        the application may keep or change it."""
+        if self.unresolved:
+            item_value(key := min(self.unresolved), self.items[key])
+        waiting = [(self._root, document := Document())]
+        for folder, target in waiting:
+            if not folder.is_sorted:
+                folder.values = {name: folder.values[name] for name in sorted(folder.values)}
+                folder.is_sorted = True
+            fields = target.copy() if target and folder.folders else {}
+            target.update(folder.values)
+            for name, copy in folder.copiers.items():
+                target[name] = copy()
+            for name, inner in folder.folders.items():
+                if target[name] is _NO_CONFIG:
+                    target[name] = field if type(field := fields.get(name)) is dict else {}
+                elif type(target[name]) is not dict:
+                    key = min(key for key in self.items if key.startswith(inner.path + "/"))
+                    raise ConfigError(f"config {inner.path} is not a JSON object, so {key} cannot "
+                                      "be nested in it; delete or rename one of them")
+                waiting.append((inner, target[name]))
+        return document
 
 
 def construct_settings(cls: Callable[..., T], prefix: str, document: Document,

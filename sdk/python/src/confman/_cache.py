@@ -3,16 +3,19 @@
 Each is replaced atomically, and only its owner can read it. A damaged file is an error only if the
 client has to start from it; the next valid snapshot overwrites it.
 """
+import atexit
 import codecs
 import contextlib
 import hashlib
 import json
 import os
 import tempfile
-from collections.abc import Callable, Collection, Mapping
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any, NamedTuple, TypeVar
 
-from ._binding import Item, resolve_prefix
+from ._binding import Item, item_value, resolve_prefix
 from ._cipher import Cipher
 from ._errors import CacheError
 from ._options import Path
@@ -20,6 +23,7 @@ from ._options import Path
 T = TypeVar("T")
 
 _FORMAT = 1
+_ENTRIES_PER_STEP, _PAUSE_STEP_S, _PAUSE_MAX_S = 200, 0.02, 2.0
 
 
 def _checksum_head(rest: bytes) -> bytes:
@@ -27,10 +31,10 @@ def _checksum_head(rest: bytes) -> bytes:
     return b'{"sha256":"%s",' % hashlib.sha256(rest).hexdigest().encode()
 
 
-def _parse(data: bytes) -> Any:
+def _parse(data: bytes, loads: Callable[[bytes], Any]) -> Any:
     """Accepts a file without a checksum, as earlier releases wrote it."""
     data, size = data.removeprefix(codecs.BOM_UTF8).strip(), len(_checksum_head(b""))
-    content = json.loads(data)
+    content = loads(data)
     if "sha256" in content and data[:size] != _checksum_head(data[size:]):
         raise ValueError("wrong checksum")
     return content
@@ -43,15 +47,65 @@ class Owner(NamedTuple):
     subject: str = ""
 
 
+class Saver:
+    """Combines the writes of a large file. A pause follows each write: none below 200 entries, and
+    a second for 10,000. What changes during the pause is written at its end, or when the client
+    closes or the program exits. A saver belongs to one process."""
+
+    def __init__(self, write: Callable[[], None], report: Callable[[CacheError], None]) -> None:
+        self._write, self._report, self._process = write, report, os.getpid()
+        self.lock = threading.RLock()       # held during a write
+        self._timer: threading.Timer | None = None
+        self._is_due = self._closed = False
+        self._written_at = float("-inf")
+
+    def save(self, entries: int) -> None:
+        pause = min(entries // _ENTRIES_PER_STEP * _PAUSE_STEP_S, _PAUSE_MAX_S)
+        with self.lock:
+            self._is_due = True
+            if not self._closed and (left := self._written_at + pause - time.monotonic()) > 0:
+                if not self._timer:
+                    self._timer = threading.Timer(left, self.flush)
+                    self._timer.daemon = True
+                    self._timer.start()
+                    atexit.register(self.close)
+                return
+        self.flush()
+
+    def flush(self) -> None:
+        try:
+            with self.lock:
+                if self._is_due:
+                    self._is_due = False
+                    try:
+                        self._write()
+                    finally:
+                        self._written_at = time.monotonic()
+                        if self._timer:
+                            self._timer.cancel()
+                            self._timer = None
+                            atexit.unregister(self.close)
+        except CacheError as e:
+            self._report(e)
+
+    def close(self) -> None:
+        if os.getpid() == self._process:    # The child of a fork inherits the handlers of atexit.
+            self._closed = True
+            self.flush()
+
+
 class CacheFile:
     def __init__(self, path: Path, owner: Callable[[], Owner], what: str,
                  cipher: Cipher | None = None) -> None:
         self.path = os.path.abspath(path)
         self._owner, self._what, self._cipher = owner, what, cipher
 
-    def write(self, content: Mapping[str, Any]) -> None:
+    def write(self, content: Mapping[str, Any], **lists: Iterable[str]) -> None:
+        """`lists` has further members, whose elements are JSON already."""
         owner = {name: value for name, value in self._owner()._asdict().items() if value}
-        rest = json.dumps({"format": _FORMAT, "prefix": None, **owner, **content}).encode()[1:]
+        head = json.dumps({"format": _FORMAT, "prefix": None, **owner, **content})[1:-1]
+        members = (f', "{name}": [{", ".join(texts)}]' for name, texts in lists.items())
+        rest = "".join([head, *members, "}"]).encode()
         data = self._cipher.encrypt(b"{" + rest) if self._cipher else _checksum_head(rest) + rest
         folder, name = os.path.split(self.path)
         temporary = None
@@ -93,12 +147,13 @@ class CacheFile:
                 raise CacheError(f"the cache file {self.path} is not used: it is for the {name} "
                                  f'"{content[name]}"')
 
-    def read(self, convert: Callable[[dict[str, Any]], T]) -> T | None:
+    def read(self, convert: Callable[[dict[str, Any]], T],
+             loads: Callable[[bytes], Any] = json.loads) -> T | None:
         """Returns None if there is no file. An exception in `convert` means that it is damaged."""
         try:
             with open(self.path, "rb") as file:
                 data = file.read()
-            content = _parse(self._cipher.decrypt(data) if self._cipher else data)
+            content = _parse(self._cipher.decrypt(data) if self._cipher else data, loads)
             self._check_owner(content)
             return convert(content)
         except FileNotFoundError:
@@ -131,23 +186,36 @@ class ConfigCache:
         self.path, self.has_key = self._plain.path, cipher is not None
         self._secrets = CacheFile(self.path + ".secrets", owner, "configs", cipher)
         self._owner, self._prefix = owner, prefix
+        self._revision = 0
+        # The JSON of each config in the plain file, and of those that differ in the encrypted one.
+        self._texts, self._secret_texts = dict[str, str](), dict[str, str]()
 
-    def write(self, revision: int, items: Mapping[str, Item]) -> None:
+    def update(self, revision: int, items: Mapping[str, Item], keys: Collection[str]) -> None:
+        """Prepares the next write. Only these keys have changed since the last call."""
+        self._revision = revision
+        for key in sorted(keys):
+            self._secret_texts.pop(key, None)
+            if not (item := items.get(key)):
+                self._texts.pop(key, None)
+                continue
+            if item.get("secret"):
+                self._secret_texts[key], item = json.dumps(item), {"key": key, "secret": True}
+            self._texts[key] = json.dumps(item)
+
+    def write(self) -> None:
         """The encrypted file is replaced or removed first, so it is never the older one."""
-        head = {"prefix": resolve_prefix(self._prefix, self._owner().project), "revision": revision}
-        configs = [item for _, item in sorted(items.items())]
+        head = {"prefix": resolve_prefix(self._prefix, self._owner().project),
+                "revision": self._revision}
         try:
-            if self.has_key and any(item.get("secret") for item in configs):
-                self._secrets.write({**head, "configs": configs})
+            if self.has_key and self._secret_texts:
+                self._secrets.write(head, configs=(self._texts | self._secret_texts).values())
             else:
                 self._secrets.remove()
         except CacheError:
             self._secrets.remove()
             raise
         finally:
-            self._plain.write({**head, "configs": [
-                {"key": item["key"], "secret": True} if item.get("secret") else item
-                for item in configs]})
+            self._plain.write(head, configs=self._texts.values())
 
     def forget_secrets(self, unresolved: Collection[str]) -> None:
         """A secret that was deleted or withdrawn must not return from the file."""
@@ -177,5 +245,8 @@ class ConfigCache:
             if not all(key.startswith(content["prefix"]) and "value" in item
                        for key, item in items.items()):
                 raise ValueError("a config is not valid")
+            for key, item in items.items():
+                if item.get("type") == "bytes":
+                    item_value(key, item)   # raises if it is not Base64
             return CachedConfigs(project, int(content["revision"]), items, missing)
         return file.read(convert)

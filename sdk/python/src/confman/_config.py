@@ -1,12 +1,11 @@
 """The configs below a prefix, as a typed value that follows their changes."""
-import json
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar
 
-from ._binding import Document, Item, describe, nest, resolve_prefix
-from ._cache import CachedConfigs, ConfigCache
+from ._binding import Document, Item, Tree, describe, resolve_prefix
+from ._cache import CachedConfigs, ConfigCache, Saver
 from ._errors import CacheError, ConfigError, ConfmanError, RestartNeeded, UnavailableError
 from ._listeners import ErrorListener, report
 from ._stream import Message, Sealed
@@ -15,6 +14,19 @@ from ._subscription import Session, Subscription
 T = TypeVar("T")
 
 _ACK_ERROR_CHARS_MAX = 300  # A message has at most 4,096 bytes, and JSON escapes take up to 12.
+
+
+def _content(item: Item | None) -> str | None:
+    """Makes configs comparable. For ==, True is 1."""
+    return repr([item.get(name) for name in ("type", "value", "unresolved")]) if item else None
+
+
+def _patch(items: dict[str, Item], changes: Mapping[str, Item | None]) -> None:
+    for key, item in changes.items():
+        if item:
+            items[key] = item
+        else:
+            items.pop(key, None)
 
 
 class Config(Subscription, Generic[T]):
@@ -34,10 +46,15 @@ class Config(Subscription, Generic[T]):
         self._given_prefix, self._bind, self._cache = prefix, bind, cache
         self._on_change = on_change
         # Differences are relative to the server's state, even if the application has refused it.
-        self._served: dict[str, Item] = {}
-        self._running: dict[str, str] = {}  # the values behind `value`, for comparison
+        self._served = Tree("")
+        self._running: dict[str, Item] = {}     # the configs behind `value`
+        self._touched: set[str] = set()         # the keys in which the two may differ
         self._refusal: ConfmanError | None = None
         self._is_inherited = False          # from the parent of a fork
+
+    def _begin_process(self) -> None:
+        super()._begin_process()
+        self._saver = Saver(self._write_cache, lambda error: report(self._on_error, error))
 
     @property
     def _prefix(self) -> str:
@@ -79,13 +96,12 @@ class Config(Subscription, Generic[T]):
             return
         if warning := message.get("warning"):
             report(self._on_error, ConfmanError(warning))
-        if message["full"]:
-            self._served = {}
-        for item in message["configs"]:
-            if item.get("deleted"):
-                self._served.pop(item["key"], None)
-            else:
-                self._served[item["key"]] = item
+        served = self._served
+        if message["full"] or served.prefix != self._prefix:
+            self._touched.update(self._running)
+            self._served = Tree(self._prefix, () if message["full"] else served.items.values())
+        self._touched.update(item["key"] for item in message["configs"])
+        self._served.update(message["configs"])
         self._lost_at = None
         try:
             fields = self._accept(message["revision"])
@@ -109,47 +125,63 @@ class Config(Subscription, Generic[T]):
             return {}
 
     def _update_cache(self, revision: int) -> None:
-        try:
-            if self._cache and self._refusal:
-                self._cache.forget_secrets([key for key, item in self._served.items()
-                                            if "unresolved" in item])
-            elif self._cache:
-                self._cache.write(revision, self._served)
-        except CacheError as e:
-            report(self._on_error, e)
+        if not self._refusal:
+            if self._cache:
+                with self._saver.lock:
+                    self._cache.update(revision, self._running, self._touched)
+                self._saver.save(len(self._running))
+            self._touched = set()
+        elif self._cache and self._served.unresolved:
+            self._saver.flush()     # A later write would bring the secrets back.
+            try:
+                self._cache.forget_secrets(self._served.unresolved)
+            except CacheError as e:
+                report(self._on_error, e)
 
-    def _apply(self, revision: int, items: Mapping[str, Item]) -> ConfmanError | None:
+    def _write_cache(self) -> None:
+        if self._cache:
+            self._cache.write()
+
+    def _apply(self, revision: int, tree: Tree) -> ConfmanError | None:
         """Returns the error instead of raising it, so that it does not carry the application's
         exception, which may quote a secret."""
-        values = {key: json.dumps([item.get("type"), item.get("value"), item.get("unresolved")])
-                  for key, item in items.items()}
-        if any(item.get("secret") for item in items.values()):
+        arrived = {key: tree.items.get(key) for key in self._touched}
+        if any(item and item.get("secret") for item in arrived.values()):
             self._session.saw_secret = True
-        if not self._loaded or values != self._running:
+        if self._loaded and not self._changed_keys(arrived):
+            _patch(self._running, arrived)
+        else:
             try:
-                self._swap(self._bind(nest(self._prefix, items)), values)
+                self._swap(self._bind(tree.document()), arrived)
             except BaseException as e:
                 if isinstance(e, KeyboardInterrupt) and (
                         threading.current_thread() is not self._stream.thread):
                     raise
                 if isinstance(e, RestartNeeded) and self._loaded:
-                    keys = {key for key, _ in values.items() ^ self._running.items()}
-                    return RestartNeeded("a restart is needed to apply " + ", ".join(sorted(keys)))
+                    keys = sorted(self._changed_keys(arrived))
+                    return RestartNeeded("a restart is needed to apply " + ", ".join(keys))
                 # Even SystemExit would end only this thread, and silently.
                 return ConfigError(
-                    describe(e, self._prefix, items, self._session.saw_secret)
+                    describe(e, self._prefix, tree.items, self._session.saw_secret)
                     + f" (environment {self._session.environment}, revision {revision})")
         self.revision, self._loaded = revision, True
         return None
 
-    def _swap(self, new: T, values: dict[str, str]) -> None:
-        old = self._value if self._loaded else new, self._running
-        self._value, self._running = new, values    # A listener may fork new workers.
+    def _changed_keys(self, arrived: Mapping[str, Item | None]) -> list[str]:
+        return [key for key, item in arrived.items()
+                if _content(item) != _content(self._running.get(key))]
+
+    def _swap(self, new: T, arrived: Mapping[str, Item | None]) -> None:
+        old = self._value if self._loaded else new
+        replaced = {key: self._running.get(key) for key in arrived}
+        self._value = new
+        _patch(self._running, arrived)   # A listener may fork new workers.
         try:
             if self._on_change:
                 self._on_change(new)
         except BaseException:
-            self._value, self._running = old
+            _patch(self._running, replaced)
+            self._value = old
             raise
 
     def _read_cache(self, cache: ConfigCache,
@@ -180,7 +212,8 @@ class Config(Subscription, Generic[T]):
         if not cached:
             raise type(cause)(f"{cause}{note}")
         self._session.adopt_project(cached.project)
-        if refusal := self._apply(cached.revision, cached.items):
+        self._touched.update(cached.items)
+        if refusal := self._apply(cached.revision, Tree(self._prefix, cached.items.values())):
             raise ConfigError(f"{cause}; the cache file {self._cache.path} cannot be used: "
                               f"{refusal}{note}")
         self._awaits_server = not self._refusal
@@ -190,6 +223,7 @@ class Config(Subscription, Generic[T]):
 
     def _finish(self, orderly: bool) -> None:
         """Announces the shutdown, which keeps a rollout from counting this process as lost."""
+        self._saver.close()
         deadline = time.monotonic() + self._transport.timeout
         while (orderly and self._stream.send({"type": "leave"}).status == 202
                and time.monotonic() < deadline):

@@ -7,12 +7,11 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Literal, NamedTuple
 
-from ._cache import CacheFile
+from ._cache import CacheFile, Saver
 from ._errors import CacheError, ConfmanError
-from ._evaluation import Evaluation, from_result
 from ._listeners import ErrorListener, report
 from ._remote import Remote
-from ._rules import FlagSet
+from ._rules import Flag, FlagSet, parse_flags
 from ._stream import Denied, Dispensable, Ended, Message, OverLimit
 from ._subscription import Session, Subscription
 from ._transport import Response
@@ -23,28 +22,22 @@ ChangeListener = Callable[[tuple[str, ...]], object]
 _SAVE_INTERVAL_S, _REPORT_INTERVAL_S = 2.0, 60.0
 
 
-class Local(NamedTuple):
-    """Flags with the result objects that their evaluations share."""
-    rules: FlagSet
-    results: dict[str, list[Evaluation]]
-
-
 class Status(NamedTuple):
     """Whether the flags are current, may be outdated, or are missing, and why."""
     state: Literal["ready", "stale", "error"]
     cause: str = ""
 
 
-def _compile(flags: Sequence[Message], shared: Message, old: Local | None) -> Local:
-    rules = FlagSet(flags, shared, old.rules if old else None)
-    return Local(rules, {
-        name: old.results[name] if old and old.rules.flags.get(name) is flag
-        else [from_result(name, result, "local") for result in flag["results"]]
-        for name, flag in rules.flags.items()})
-
-
 def _is_same(a: object, b: object) -> bool:
     return json.dumps(a, sort_keys=True) == json.dumps(b, sort_keys=True)   # For ==, True is 1.
+
+
+def _reuse(known: Flag | None, flag: Flag) -> Flag:
+    """The cache file of an earlier release has other text for the same flag."""
+    if known and flag.text and (known.text == flag.text
+                                or _is_same(json.loads(known.text), json.loads(flag.text))):
+        return known
+    return flag
 
 
 class FlagSubscription(Subscription):
@@ -56,7 +49,7 @@ class FlagSubscription(Subscription):
         # A server or the cache file names it later.
         is_of_key = session.owner().environment != session.environment
         self.environment = "the key's environment" if is_of_key else session.environment
-        self.local: Local | None = None     # None if a server has to evaluate all flags
+        self.local: FlagSet | None = None   # None if a server has to evaluate all flags
         self.ready = False                  # a server or the cache file has said which of the two
         self.member_answers = False         # it sends no flags, but can evaluate them
         self.listeners: tuple[ChangeListener, ...] = ()
@@ -65,14 +58,14 @@ class FlagSubscription(Subscription):
         self.status = Status("error", "no server has answered yet")
         self.status_listeners: list[Callable[[], object]] = []
         self._misses = 0                    # connections that have ended since the last flags
-        self._stored: Local | None = None   # the cache file's flags, until the start has ended
+        self._stored: FlagSet | None = None     # the cache file's flags, until the start has ended
         self._has_file, self._stored_project = False, ""
 
     def _begin_process(self) -> None:
         super()._begin_process()
         self.usage = Usage(self._session)   # The parent of a fork reports its own counts.
         self.remote.lock, self.remote.unsaved = threading.Lock(), False
-        self._start_lock, self._save_lock = threading.Lock(), threading.Lock()
+        self._start_lock, self._saver = threading.Lock(), Saver(self._write_cache, self.report)
         self._ended = threading.Event()
         self._parts: list[Message] = []     # the messages with `more`
         self._delivered = False             # the connection has brought flags
@@ -82,7 +75,7 @@ class FlagSubscription(Subscription):
 
     def full_name(self, name: str) -> str:
         """Within a project, a flag's name may leave out the project's."""
-        if (local := self.local) and name in local.results:
+        if (local := self.local) and local.flags[name]:
             return name
         project = self._session.project
         if not project or name.startswith(project + ".") or (not local and "." in name):
@@ -94,6 +87,9 @@ class FlagSubscription(Subscription):
 
     def _query(self) -> dict[str, str]:
         return {"topic": "flags", **self._session.selection}
+
+    def _parse(self, data: bytes) -> Message:
+        return parse_flags(data)
 
     def _connect(self) -> bool:
         if not super()._connect():
@@ -142,13 +138,13 @@ class FlagSubscription(Subscription):
     def _read_cache(self) -> CacheError | None:
         def parse(content: Message) -> bool:
             if content["flags"] is not None:
-                self._stored = _compile(content["flags"], content["shared"], None)
+                self._stored = FlagSet(content["flags"], content["shared"])
             self._stored_project = str(content.get("project", ""))
             self.remote.load(content["kept"])
             self.environment = content.get("name", self.environment)
             return True
         try:
-            self._has_file = bool(self.cache and self.cache.read(parse))
+            self._has_file = bool(self.cache and self.cache.read(parse, parse_flags))
         except CacheError as e:
             self._stored = None
             return e
@@ -196,10 +192,13 @@ class FlagSubscription(Subscription):
         self._parts.append(message)
         if message.get("more"):
             return
+        is_new_connection = not self._delivered
         parts, self._parts, self._delivered = self._parts, [], True
         with self._lock:
             self._errors.clear()
             changed, self._misses = self._apply(parts), 0
+            if changed or is_new_connection:    # A new connection may have another key.
+                self._save()
             self._set_status(Status("ready"))
             for listener in (*self.listeners, *self.providers) if changed else ():
                 try:
@@ -215,42 +214,38 @@ class FlagSubscription(Subscription):
     def _apply(self, parts: list[Message]) -> tuple[str, ...]:
         """Returns the names of the flags that may give other results than before."""
         old = self.local or self._stored
-        known, shared = (old.rules.flags, old.rules.shared) if old else ({}, {})
-        flags = dict(known)
-        arrived = [flag for part in parts for flag in part["flags"]]
-        if parts[0].get("full"):
-            flags = {}
-            new_shared = {k: v for part in parts for k, v in (part.get("shared") or {}).items()}
-            if _is_same(new_shared, shared):
-                arrived = [known[flag["name"]] if _is_same(flag, known.get(flag["name"])) else flag
-                           for flag in arrived]
-            else:
-                shared = new_shared
-        for flag in arrived:
-            if flag.get("deleted"):
-                flags.pop(flag["name"], None)
-            else:
-                flags[flag["name"]] = flag
-        changed = {name for name in flags.keys() | known if flags.get(name) is not known.get(name)}
+        arrived: list[Flag] = [flag for part in parts for flag in part["flags"]]
+        if parts[0].get("full") or not old:
+            shared = {k: v for part in parts for k, v in (part.get("shared") or {}).items()}
+            known = old.flags.merged() if old else {}
+            if known and old and _is_same(shared, old.shared):
+                arrived = [_reuse(known.get(flag.name), flag) for flag in arrived]
+            new = FlagSet(arrived, shared)
+            flags = new.flags.merged()
+            changed = {name for name in flags.keys() | known
+                       if flags.get(name) is not known.get(name)}
+        else:
+            new = old.with_changes(arrived)
+            changed = {flag.name for flag in arrived if flag.text or old.flags[flag.name]}
         is_first = self.local is None
         self.environment = parts[0].get("environment", self.environment)
-        self.local, self.ready = _compile(list(flags.values()), shared, old), True
+        self.local, self.ready = new, True
         if changed or not old:
             self.remote.drop(changed if old else None)
-        if changed or parts[0].get("full"):     # A new connection may have another key.
-            self._save()
-        return tuple(sorted(changed.union(flags) if is_first else changed))
+        return tuple(sorted(changed.union(new.flags.merged()) if is_first else changed))
 
     def _save(self) -> None:
-        try:
-            with self._save_lock:
-                if self.cache and self.ready:
-                    rules = self.local.rules if self.local else None
-                    self.cache.write({"flags": list(rules.flags.values()) if rules else None,
-                                      "shared": rules.shared if rules else {},
-                                      "name": self.environment, "kept": self.remote.dump()})
-        except CacheError as e:
-            self.report(e)
+        if self.cache:
+            self._saver.save(len(local.flags.base) if (local := self.local) else 0)
+
+    def _write_cache(self) -> None:
+        if self.cache and self.ready:
+            content = {"name": self.environment, "kept": self.remote.dump()}
+            if local := self.local:
+                self.cache.write({**content, "shared": local.shared},
+                                 flags=[flag.text for flag in local.flags.merged().values()])
+            else:
+                self.cache.write({**content, "shared": {}, "flags": None})
 
     def _maintain(self) -> None:
         report_at = time.monotonic() + _REPORT_INTERVAL_S
@@ -265,9 +260,8 @@ class FlagSubscription(Subscription):
     def _finish(self, orderly: bool) -> None:
         atexit.unregister(self._finish)
         self._ended.set()
-        with self._save_lock:       # The thread may be in the middle of a write.
-            unsaved = self.remote.unsaved
-        if unsaved:
+        if self.remote.unsaved:
             self._save()
+        self._saver.close()
         if orderly or not self._offline:    # An outage must not delay an exit.
             self.usage.report()

@@ -73,18 +73,18 @@ class BaseFlags:
         if not (local := subscription.local):
             return None if subscription.ready or subscription.member_answers else failure(
                 name, "PROVIDER_NOT_READY", f"no server has sent {subscription._subject} yet")
-        if (results := local.results.get(name)) is None:
+        if (flag := local.flags[name]) is None:
             return self._missing(name)
         prerequisites: list[str] = []
         try:
-            result = results[local.rules.choose(name, context, prerequisites)]
+            index = local.choose(flag, context, prerequisites)
         except GiveUp:
             return None
         counters = subscription.usage.counters
         next(counters[name])
         for prerequisite in prerequisites:
             next(counters[prerequisite])
-        return result
+        return flag.evaluations[index]
 
     def _remotely(self, name: str, context: Context) -> Evaluation:
         subscription = self._subscription

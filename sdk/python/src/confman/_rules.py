@@ -1,9 +1,11 @@
 """Evaluates compiled flags (docs/internals/formats/flag-rules.md). It does no I/O.
 
-Each rule becomes a closure once, when its flag arrives.
+A flag stays JSON text until its first evaluation, at which each of its rules becomes a closure.
 """
 import bisect
+import copy
 import itertools
+import json
 import math
 import operator
 import random
@@ -13,11 +15,12 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from ._evaluation import Evaluation, from_result
 from ._hashes import HASHES, cbor
 from ._values import (VERSION_STYLES, GiveUp, convert, finite, ipv4, is_integer, is_true,
                       milliseconds, number, same, text)
 
-__all__ = ["FlagSet", "GiveUp"]
+__all__ = ["Flag", "FlagSet", "GiveUp", "parse_flags"]
 
 Json = dict[str, Any]
 # The set, the context, the depth of prerequisites, and the names of those that were evaluated.
@@ -30,37 +33,109 @@ _TYPES = {type(None): "null", bool: "boolean", float: "number", str: "string", l
 _LOWER = str.maketrans(string.ascii_uppercase, string.ascii_lowercase)
 _ABSENT = object()
 _random = random.SystemRandom()     # An application that seeds `random` must not affect it.
+_LOOKUPS_KEPT_MAX = 50_000
+_ONLY_OBJECTS = frozenset([dict])
+_decode, _skip = json.JSONDecoder().raw_decode, re.compile(r"[\s,:]*").match
+
+
+class Flag:
+    """`results` and `evaluations`, which all callers share, exist once `rule` is set."""
+
+    __slots__ = "name", "text", "rule", "results", "evaluations"
+    results: list[Json]
+    evaluations: list[Evaluation]
+
+    def __init__(self, form: Json, text: str = "") -> None:
+        """The text of a deleted flag is empty."""
+        self.name: str = form["name"]
+        self.text = "" if form.get("deleted") else text or json.dumps(form)
+        self.rule: Rule | None = None
+        if self.text and not _ONLY_OBJECTS.issuperset(map(type, form["results"])):
+            raise ValueError("a result of a flag is not an object")
+
+
+def parse_flags(data: bytes) -> Json:
+    """Parses a JSON object, whose list `flags` becomes one of Flag. As dictionaries and lists, the
+    flags would take ten times the memory, and the garbage collector most of the time."""
+    def skip(at: int) -> int:
+        return gap.end() if (gap := _skip(text, at)) else at
+    text, message = data.decode(), Json()
+    at = text.index("{") + 1
+    while text[at := skip(at)] != "}":
+        name, at = _decode(text, at)
+        if text[at := skip(at)] != "[" or name != "flags":
+            message[name], at = _decode(text, at)
+            continue
+        message[name], at = [], at + 1
+        while text[start := skip(at)] != "]":
+            form, at = _decode(text, start)
+            message[name].append(Flag(form, text[start:at]))
+        at = start + 1
+    return message
+
+
+class _Index(dict[str, Flag | None]):
+    """Gives None for an unknown name. It has two layers, so that a change copies only the small
+    one, and as a dictionary it keeps the results of its lookups."""
+
+    def __init__(self, base: dict[str, Flag], recent: dict[str, Flag]) -> None:
+        self.base, self.recent = base, recent
+
+    def __missing__(self, name: str) -> Flag | None:
+        flag = self.recent.get(name) or self.base.get(name)
+        if flag and not flag.text:
+            flag = None
+        if len(self) < _LOOKUPS_KEPT_MAX:
+            self[name] = flag
+        return flag
+
+    def merged(self) -> dict[str, Flag]:
+        return {name: flag for name, flag in (self.base | self.recent).items() if flag.text}
 
 
 class FlagSet:
     """An immutable set of compiled flags, in the form of the topic `flags`."""
 
-    def __init__(self, flags: Iterable[Json], shared: Json | None = None,
-                 previous: "FlagSet | None" = None) -> None:
-        """Reuses the closures that `previous` has for the same objects."""
-        self.flags = {flag["name"]: flag for flag in flags}
+    def __init__(self, flags: Iterable[Flag | Json], shared: Json | None = None) -> None:
+        """Sets may have a Flag in common only if their shared rules are equal."""
+        given = (flag if isinstance(flag, Flag) else Flag(flag) for flag in flags)
+        self.flags = _Index({flag.name: flag for flag in given}, {})
         self.shared = {} if shared is None else shared
-        reusable = previous if previous and previous.shared is self.shared else None
-        self._compiler: _Compiler = reusable._compiler if reusable else _Compiler(self.shared)
-        self._rules: dict[str, Rule] = {
-            name: reusable._rules[name] if reusable and reusable.flags.get(name) is flag
-            else self._compiler.compile(flag.get("rule")) for name, flag in self.flags.items()}
+        self._compiler = _Compiler(self.shared)
+
+    def with_changes(self, flags: Iterable[Flag]) -> "FlagSet":
+        new = copy.copy(self)
+        new.flags = _Index(self.flags.base, self.flags.recent | {flag.name: flag for flag in flags})
+        if len(new.flags.recent) ** 2 > 16 * len(new.flags.base):
+            new.flags = _Index(new.flags.merged(), {})
+        return new
 
     def evaluate(self, name: str, context: Mapping[str, Any]) -> Json:
         """The flag's result. Raises GiveUp, or KeyError if there is no such flag."""
-        result: Json = self.flags[name]["results"][self.choose(name, context, [])]
-        return result
+        if not (flag := self.flags[name]):
+            raise KeyError(name)
+        index = self.choose(flag, context, [])
+        return flag.results[index]
 
-    def choose(self, name: str, context: Mapping[str, Any], prerequisites: list[str],
+    def choose(self, flag: Flag, context: Mapping[str, Any], prerequisites: list[str],
                depth: int = 0) -> int:
         """The index of the flag's result. Appends each other flag that it evaluates to the list."""
         try:
-            index = self._rules[name](context, (self, context, depth, prerequisites))
+            rule = flag.rule or self._compile(flag)
+            index = rule(context, (self, context, depth, prerequisites))
         except RecursionError:
             raise GiveUp from None
-        if type(index) is not float or not 0 <= index < len(self.flags[name]["results"]):
+        if type(index) is not float or not 0 <= index < len(flag.results):
             raise GiveUp
         return int(index)
+
+    def _compile(self, flag: Flag) -> Rule:
+        """Threads that run this at once get equal results."""
+        form = json.loads(flag.text)
+        flag.results = form["results"]
+        flag.evaluations = [from_result(flag.name, result, "local") for result in form["results"]]
+        flag.rule = rule = self._compiler.compile(form.get("rule"))
+        return rule
 
 
 def _give_up(root: Any, scope: Scope) -> Any:
@@ -151,6 +226,8 @@ class _Compiler:
 
     def __init__(self, shared: Json) -> None:
         self._sources, self._shared = shared, dict[str, Rule]()
+        for name in shared:     # Later, another thread could see a rule that is half compiled.
+            self.op_shared(name)
 
     def compile(self, rule: Any) -> Rule:
         """What this release does not understand becomes a rule that gives up when it is reached."""
@@ -222,10 +299,10 @@ class _Compiler:
     def op_variant(self, name: str) -> Rule:
         def variant(root: Any, scope: Scope) -> Any:
             flags, context, depth, prerequisites = scope
-            if depth + 1 >= _DEPTH_MAX or name not in flags.flags:
+            if depth + 1 >= _DEPTH_MAX or not (flag := flags.flags[name]):
                 raise GiveUp
-            index = flags.choose(name, context, prerequisites, depth + 1)
-            if "errorCode" in (result := flags.flags[name]["results"][index]):
+            index = flags.choose(flag, context, prerequisites, depth + 1)
+            if "errorCode" in (result := flag.results[index]):
                 raise GiveUp
             prerequisites.append(name)
             return result.get("variant")

@@ -1,7 +1,6 @@
 """The connection of a subscription: server-sent events, which a thread of its own reads."""
 import contextlib
 import itertools
-import json
 import os
 import random
 import re
@@ -55,19 +54,20 @@ class Subscriber(Protocol):
     _headers: dict[str, str]
 
     def _query(self) -> dict[str, str]: ...
+    def _parse(self, data: bytes) -> Message: ...
     def _rejection(self, response: Response) -> ConfmanError: ...
     def _receive(self, message: Message) -> None: ...
     def _on_disconnect(self, error: ConfmanError | None) -> None: ...
 
 
-def read_messages(response: HTTPResponse) -> Iterator[Message]:
+def read_events(response: HTTPResponse) -> Iterator[bytes]:
     """Leaves out an event that the end of the stream has cut short."""
     data: list[bytes] = []
     while (line := response.readline(_LINE_BYTES_MAX)).endswith(b"\n"):
         if line.startswith(b"data:"):
             data.append(line[5:])
         elif data and not line.strip():
-            yield json.loads(b"".join(data))
+            yield b"".join(data)
             data = []
 
 
@@ -84,6 +84,7 @@ class Stream:
         self._moving = False                        # the connection is ending for a new token
         self._reply_to: tuple[Endpoint, str] | None = None
         self._server_delay = 0.0
+        self._digest: str | None = None     # the server's name for what the subscriber has
         self.thread = threading.Thread(target=self._run, name="confman", daemon=True)
 
     def start(self) -> None:
@@ -140,6 +141,10 @@ class Stream:
             refusal = self._follow(endpoint, authorization)
             if refusal and (renewed := self._transport.renew(authorization, refusal)):
                 refusal = self._follow(endpoint, renewed)
+            if refusal and refusal.status in (400, 403) and self._digest:
+                self._digest = None     # The subscriber may drop its data after a refusal.
+                if refusal.status == 400:   # A member of release 0.4 does not know the parameter.
+                    return self._attempt(endpoint)
             if refusal and re.search(b"unknown query parameter|topic must be", refusal.body):
                 return ConfmanError(f"{endpoint} {_TOO_OLD}")
             if refusal and refusal.retry_after.isdecimal():
@@ -158,7 +163,8 @@ class Stream:
         with contextlib.closing(self._transport.new_connection(endpoint)) as connection:
             connection.connect()
             sock = connection.sock
-            path = "/v1/subscribe?" + urlencode(self._subscriber._query(), quote_via=quote)
+            query = self._subscriber._query() | ({"digest": self._digest} if self._digest else {})
+            path = "/v1/subscribe?" + urlencode(query, quote_via=quote)
             with self._interruptible(sock) as ended:
                 headers = {**self._subscriber._headers, "X-Confman-Acks": "applied"}
                 response = self._transport.send(endpoint, connection, "GET", path, None,
@@ -169,7 +175,8 @@ class Stream:
                     if self._transport.credentials.tokens:
                         threading.Thread(target=self._watch_token, args=(authorization, ended),
                                          name="confman-token", daemon=True).start()
-                    self._dispatch(endpoint, sock, read_messages(response))
+                    self._dispatch(endpoint, sock,
+                                   map(self._subscriber._parse, read_events(response)))
                 return None
 
     @contextlib.contextmanager
@@ -230,6 +237,7 @@ class Stream:
                 self._server_delay = message.get("reconnect_ms", 0) / 1000
                 return
             elif kind == "denied":
+                self._digest = None
                 denial = OverLimit if message.get("code") == "answer_too_large" else Denied
                 raise denial(f"{endpoint} denied these credentials access to "
                              f"{self._subscriber._subject}: {message['detail']}")
@@ -241,5 +249,9 @@ class Stream:
                 raise ending(f"{endpoint} ended the subscription: {message['detail']}")
             elif kind == "view":    # Requests follow, so that they too leave a cut-off member.
                 self._transport.prefer(endpoint)
+            if kind in ("view", "flags"):
+                self._digest = None     # If the subscriber fails, nobody knows what it has.
             self._subscriber._receive(message)
+            if kind in ("view", "flags"):
+                self._digest = message.get("digest")
         raise UnavailableError(f"{endpoint} closed the subscription")

@@ -1,6 +1,7 @@
 """What configs, services and flags have in common: a start, outages, forks and an end."""
 import contextlib
 import dataclasses
+import json
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -88,6 +89,10 @@ class Subscription(ABC):
     @abstractmethod
     def _change_listeners(self) -> Sequence[object]:
         """The application's listeners for changes."""
+
+    def _parse(self, data: bytes) -> Message:
+        message: Message = json.loads(data)
+        return message
 
     def _start_without_server(self, cause: ConfmanError) -> None:
         raise cause

@@ -6,6 +6,7 @@ import json
 import math
 import random
 import re
+import ssl
 import threading
 import time
 from collections.abc import Mapping, Sequence
@@ -19,6 +20,7 @@ NETWORK_ERRORS = (OSError, http.client.HTTPException)
 BACKOFF_MIN_S, BACKOFF_MAX_S = 0.1, 5.0
 _BODY_BYTES_MAX = 16 << 20
 _IDLE_CONNECTIONS_MAX = 8   # for each endpoint
+_IDLE_BEFORE_WRITE_MAX_S = 0.9  # A server can be set to close idle connections after a second.
 _REFUSALS_BEFORE_PAUSE, _PASSWORD_PAUSE_S = 3, 10.0
 _NOT_APPLIED = "no_leader", "leader_changed"    # the errors after which a write may be repeated
 
@@ -65,6 +67,44 @@ def _in_doubt(cause: ConfmanError) -> OutcomeUnknownError:
         f"{cause}; the write may have been applied, so read before you repeat it")
 
 
+class _TlsConnection(http.client.HTTPConnection):
+    """Unlike HTTPSConnection, it can resume a session."""
+
+    default_port = http.client.HTTPS_PORT
+
+    def __init__(self, endpoint: Endpoint, timeout: float, context: ssl.SSLContext,
+                 sessions: dict[Endpoint, tuple[ssl.SSLContext, ssl.SSLSession]]) -> None:
+        super().__init__(endpoint.host, endpoint.port, timeout)
+        self._endpoint, self._context, self._sessions = endpoint, context, sessions
+        self._awaits_ticket = False
+
+    def connect(self) -> None:
+        super().connect()
+        # A session keeps the certificates with which it began, so it ends with their context.
+        context, session = self._sessions.get(self._endpoint, (None, None))
+        self.sock = self._context.wrap_socket(self.sock, server_hostname=self.host,
+                                              session=session if context is self._context else None)
+        self._awaits_ticket = True
+
+    def getresponse(self) -> http.client.HTTPResponse:
+        """In TLS 1.3, the ticket arrives with the first response."""
+        sock, response = self.sock, super().getresponse()
+        if self._awaits_ticket and isinstance(sock, ssl.SSLSocket) and (session := sock.session):
+            self._sessions[self._endpoint] = self._context, session
+        self._awaits_ticket = False
+        return response
+
+
+def _is_open(connection: http.client.HTTPConnection) -> bool:
+    """An idle connection has nothing to read, unless the server has closed it."""
+    try:
+        connection.sock.settimeout(0)
+        connection.sock.recv(1)
+    except OSError as e:
+        return isinstance(e, BlockingIOError | ssl.SSLWantReadError)
+    return False
+
+
 class PasswordThrottle:
     """Keeps a client below the server's limit on wrong passwords. The caller holds a lock."""
 
@@ -105,7 +145,10 @@ class Transport:
         self.attempt_timeout = max(timeout / len(endpoints), min(timeout, 1))
         self._certificates, self.credentials = certificates, credentials
         self._lock = threading.Lock()
-        self._idle: dict[Endpoint, list[http.client.HTTPConnection]] = {e: [] for e in endpoints}
+        # Each with the time of its last use, the latest last.
+        self._idle: dict[Endpoint, list[tuple[http.client.HTTPConnection, float]]] = {
+            endpoint: [] for endpoint in endpoints}
+        self._sessions: dict[Endpoint, tuple[ssl.SSLContext, ssl.SSLSession]] = {}
         self._preferred = 0
         self._throttle = PasswordThrottle()
         self.headers: dict[str, str] = {}       # of every request
@@ -113,9 +156,8 @@ class Transport:
 
     def new_connection(self, endpoint: Endpoint) -> http.client.HTTPConnection:
         if endpoint.tls and self._certificates:
-            return http.client.HTTPSConnection(endpoint.host, endpoint.port,
-                                               context=self._certificates.context(),
-                                               timeout=self.attempt_timeout)
+            return _TlsConnection(endpoint, self.attempt_timeout, self._certificates.context(),
+                                  self._sessions)
         return http.client.HTTPConnection(endpoint.host, endpoint.port, self.attempt_timeout)
 
     def renew(self, authorization: str, response: Response) -> str | None:
@@ -156,10 +198,7 @@ class Transport:
                   headers: Mapping[str, str], authorization: str, limit: float,
                   repeatable: bool, wait: float) -> Response:
         while True:
-            with self._lock:
-                # The server may be closing an idle connection, which would leave a write in doubt.
-                idle = self._idle.get(endpoint) if repeatable else None
-                reused = idle.pop() if idle else None
+            reused = self._take_idle(endpoint, repeatable)
             connection, sent = reused or self.new_connection(endpoint), False
             connection.timeout = min(self.attempt_timeout, limit)
             try:
@@ -175,7 +214,7 @@ class Transport:
                     response = Response.read(endpoint, response)
             except NETWORK_ERRORS as e:
                 connection.close()
-                if reused and not isinstance(e, TimeoutError):
+                if reused and repeatable and not isinstance(e, TimeoutError):
                     continue    # The server has closed the idle connection.
                 error = UnavailableError(f"no answer from {endpoint}: {e}")
                 raise _in_doubt(error) if sent and not repeatable else error from None
@@ -261,12 +300,25 @@ class Transport:
     def prefer(self, endpoint: Endpoint) -> None:
         self._preferred = self.endpoints.index(endpoint)
 
+    def _take_idle(self, endpoint: Endpoint, repeatable: bool) -> http.client.HTTPConnection | None:
+        """A write is in doubt if the server closes its connection, so it gets only one that is
+        open, and too recently used for the server's timeout."""
+        with self._lock:
+            if not (idle := self._idle.get(endpoint)):
+                return None
+            connection, used_at = idle.pop()
+        if repeatable or (time.monotonic() - used_at < _IDLE_BEFORE_WRITE_MAX_S
+                          and _is_open(connection)):
+            return connection
+        connection.close()
+        return None
+
     def _release(self, endpoint: Endpoint, connection: http.client.HTTPConnection) -> None:
         with self._lock:
             idle = self._idle.get(endpoint)
             # A closed connection would open itself again, with the certificates of its time.
             if connection.sock and idle is not None and len(idle) < _IDLE_CONNECTIONS_MAX:
-                idle.append(connection)
+                idle.append((connection, time.monotonic()))
                 return
         connection.close()
 
@@ -276,11 +328,11 @@ class Transport:
         self.credentials.after_fork()
         for connections in self._idle.values():
             while connections:
-                connections.pop().close()
+                connections.pop()[0].close()
 
     def close(self) -> None:
         with self._lock:
             idle, self._idle = self._idle, {}
         for connections in idle.values():
-            for connection in connections:
+            for connection, _ in connections:
                 connection.close()

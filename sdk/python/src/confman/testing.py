@@ -214,7 +214,8 @@ class _Stream(Stream):
     def catch_up(self) -> None:
         with self._state.lock:
             self.revision = self._state.revision
-            message = _copy(self._state.message(self._subscriber._query()))
+            data = json.dumps(self._state.message(self._subscriber._query())).encode()
+        message = self._subscriber._parse(data)
         self._subscriber._receive({**message, "revision": self.revision, "full": True})
 
     def send(self, message: Message) -> Response:
