@@ -26,9 +26,12 @@ _FORMAT = 1
 _ENTRIES_PER_STEP, _PAUSE_STEP_S, _PAUSE_MAX_S = 200, 0.02, 2.0
 
 
-def _checksum_head(rest: bytes) -> bytes:
+def _checksum_head(*rest: bytes) -> bytes:
     """The beginning of a file: a first member that has the checksum of the rest."""
-    return b'{"sha256":"%s",' % hashlib.sha256(rest).hexdigest().encode()
+    checksum = hashlib.sha256()
+    for piece in rest:
+        checksum.update(piece)
+    return b'{"sha256":"%s",' % checksum.hexdigest().encode()
 
 
 def _parse(data: bytes, loads: Callable[[bytes], Any]) -> Any:
@@ -104,15 +107,18 @@ class CacheFile:
         """`lists` has further members, whose elements are JSON already."""
         owner = {name: value for name, value in self._owner()._asdict().items() if value}
         head = json.dumps({"format": _FORMAT, "prefix": None, **owner, **content})[1:-1]
-        members = (f', "{name}": [{", ".join(texts)}]' for name, texts in lists.items())
-        rest = "".join([head, *members, "}"]).encode()
-        data = self._cipher.encrypt(b"{" + rest) if self._cipher else _checksum_head(rest) + rest
+        rest = [head.encode()]      # Each copy of a large file would cost as much as its checksum.
+        for member, texts in lists.items():
+            rest += f', "{member}": ['.encode(), ", ".join(texts).encode(), b"]"
+        rest.append(b"}")
+        pieces = ([self._cipher.encrypt(b"".join([b"{", *rest]))] if self._cipher
+                  else [_checksum_head(*rest), *rest])
         folder, name = os.path.split(self.path)
         temporary = None
         try:
             descriptor, temporary = tempfile.mkstemp(prefix=name + ".", dir=folder)  # mode 0600
             with open(descriptor, "wb") as file:
-                file.write(data)
+                file.writelines(pieces)
                 file.flush()
                 os.fsync(descriptor)
             os.replace(temporary, self.path)

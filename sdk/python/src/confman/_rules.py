@@ -90,7 +90,11 @@ class _Index(dict[str, Flag | None]):
         return flag
 
     def merged(self) -> dict[str, Flag]:
-        return {name: flag for name, flag in (self.base | self.recent).items() if flag.text}
+        flags = self.base | self.recent
+        for name, flag in self.recent.items():
+            if not flag.text:
+                del flags[name]
+        return flags
 
 
 class FlagSet:
@@ -99,7 +103,7 @@ class FlagSet:
     def __init__(self, flags: Iterable[Flag | Json], shared: Json | None = None) -> None:
         """Sets may have a Flag in common only if their shared rules are equal."""
         given = (flag if isinstance(flag, Flag) else Flag(flag) for flag in flags)
-        self.flags = _Index({flag.name: flag for flag in given}, {})
+        self.flags = _Index({flag.name: flag for flag in given if flag.text}, {})
         self.shared = {} if shared is None else shared
         self._compiler = _Compiler(self.shared)
 
