@@ -52,6 +52,7 @@ class FlagSubscriber:
         sent = [flag for message in self.messages for flag in message["flags"]]
         self.flags.update((flag["name"], flag) for flag in sent)
         self.flags = {name: flag for name, flag in self.flags.items() if not flag.get("deleted")}
+        self.digest = self.messages[-1]["digest"]
         self.evaluator = rules.FlagSet(self.flags.values(), self.shared)
         return [flag["name"] for flag in sent]
 

@@ -33,9 +33,21 @@ struct flagrule_bundle;
 struct flagrule_bundle *flagrule_build(const struct flagrule_reader *reader,
                                        const struct flagrule_bundle *previous, struct alloc *alloc,
                                        uint64_t *compiled);
+/* True if the bundle's flags name this flag as a prerequisite, or may use this segment. */
+bool flagrule_depends_on(const struct flagrule_bundle *b, struct span name, bool is_segment);
+/* Gives the result of flagrule_build, in a time that hardly depends on the number of flags. Since
+ * the complete `previous` was built, only the flags in `changed` (sorted) may have changed, and it
+ * depends on none of them. reader->part has those of them that the reader may read. Returns NULL if
+ * the change can affect other flags. */
+struct flagrule_bundle *flagrule_update(const struct flagrule_reader *reader,
+                                        const struct flagrule_bundle *previous,
+                                        const struct span *changed, size_t n, uint64_t *compiled);
 bool flagrule_is_complete(const struct flagrule_bundle *b);
 /* Returns how many flags have a part that the format cannot express. */
 size_t flagrule_count_remote(const struct flagrule_bundle *b);
+size_t flagrule_size(const struct flagrule_bundle *b); /* of all its JSON, in bytes */
+/* Returns a hash of all that a client gets from a complete bundle. It is the same on every member. */
+uint64_t flagrule_digest(const struct flagrule_bundle *b);
 struct flagrule_bundle *flagrule_retain(struct flagrule_bundle *b);
 void flagrule_release(struct flagrule_bundle *b); /* `b` may be NULL. */
 
@@ -48,8 +60,8 @@ struct flagrule_cursor {
     size_t from, to;
     bool started, done;
 };
-/* Appends the fields `full`, `shared`, `flags` and `more` of the next message that takes a client
+/* Appends the fields `full`, `shared`, `flags`, `more` and `digest` of the next message that takes a client
  * from one complete bundle to another. `from` is NULL if the client has nothing. Returns false if
- * the bundles do not differ, so that no message is needed. */
+ * the bundles do not differ and the cursor has not started, so that no message is needed. */
 bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_bundle *to,
                      struct flagrule_cursor *cursor, struct buf *out);

@@ -394,9 +394,33 @@ void flagsets_seed(struct flagsets *f, uint64_t seed)
     f->random.state = seed;
 }
 
+static void end_epoch(struct flagsets *f, struct flagset_change c)
+{
+    struct recent_change *r = &f->recent[f->epoch++ % RECENT_CHANGES];
+    *r = (struct recent_change){ .is_segment = c.is_segment };
+    if (!c.environment.len || c.environment.len + c.name.len > sizeof(r->text))
+        return;
+    r->environment_len = (uint8_t)c.environment.len;
+    r->name_len = (uint8_t)c.name.len;
+    memcpy(r->text, c.environment.data, c.environment.len);
+    if (c.name.len)
+        memcpy(r->text + c.environment.len, c.name.data, c.name.len);
+}
+
+struct flagset_change flagsets_change_after(const struct flagsets *f, uint64_t epoch)
+{
+    const struct recent_change *r = &f->recent[epoch % RECENT_CHANGES];
+    CHECK(epoch < f->epoch);
+    if (f->epoch - epoch > RECENT_CHANGES)
+        return (struct flagset_change){ .is_segment = false };
+    return (struct flagset_change){ span_of(r->text, r->environment_len),
+                                    span_of(r->text + r->environment_len, r->name_len),
+                                    r->is_segment };
+}
+
 void flagsets_forget(struct flagsets *f)
 {
-    f->epoch++;
+    end_epoch(f, (struct flagset_change){ .is_segment = false });
     while (f->first)
         drop(&f->first);
 }
@@ -471,13 +495,12 @@ static bool flag_changed(struct flagset *s, struct span name)
     return true;
 }
 
-/* Of an environment: one flag, or, without a name, all that its sets were made of. */
-static void environment_changed(struct flagsets *f, struct span environment,
-                                const struct span *name)
+static void apply_change(struct flagsets *f, struct flagset_change c)
 {
-    f->epoch++;
+    bool is_flag = c.name.len && !c.is_segment;
+    end_epoch(f, c);
     for (struct flagset **at = &f->first; *at;) {
-        if (looks_through(*at, environment) && !(name && flag_changed(*at, *name)))
+        if (looks_through(*at, c.environment) && !(is_flag && flag_changed(*at, c.name)))
             drop(at);
         else
             at = &(*at)->next;
@@ -486,9 +509,9 @@ static void environment_changed(struct flagsets *f, struct span environment,
 
 void flagsets_flag_changed(struct flagsets *f, struct span key)
 {
-    struct span environment, name;
-    if (flagset_key_split(key, &environment, &name))
-        environment_changed(f, environment, &name);
+    struct flagset_change c = { .is_segment = false };
+    if (flagset_key_split(key, &c.environment, &c.name))
+        apply_change(f, c);
     arena_reset(&f->spare);
 }
 
@@ -496,21 +519,22 @@ void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_
 {
     struct span shared = SPAN(FLAGSET_SHARED), records = SPAN(FLAGSET_ENVIRONMENTS);
     struct span own = SPAN("confman/env-own/"); /* One can come back with another parent. */
-    if (!f->first)
+    if (!f->generation)                         /* There has never been a set. */
         return;
     for (size_t i = 0, flags = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now), environment, name;
         /* Each flag moves the entries behind it, so after many it is cheaper to load anew. */
         if (flagset_key_split(key, &environment, &name))
-            environment_changed(f, environment, flags++ < KV_OPS_MAX ? &name : NULL);
+            apply_change(f, (struct flagset_change){
+                                environment, flags++ < KV_OPS_MAX ? name : SPAN_NONE, false });
         else if (segment_key_split(key, &environment, &name))
-            environment_changed(f, environment, NULL);
+            apply_change(f, (struct flagset_change){ environment, name, true });
         else if (span_starts(key, shared))
-            environment_changed(f, span_from(key, shared.len), NULL);
+            apply_change(f, (struct flagset_change){ .environment = span_from(key, shared.len) });
         else if (span_starts(key, records))
-            environment_changed(f, span_from(key, records.len), NULL);
+            apply_change(f, (struct flagset_change){ .environment = span_from(key, records.len) });
         else if (span_starts(key, own))
-            environment_changed(f, span_from(key, own.len), NULL);
+            apply_change(f, (struct flagset_change){ .environment = span_from(key, own.len) });
     }
     arena_reset(&f->spare);
 }

@@ -2,6 +2,7 @@
 #pragma once
 #include "base/vec.h"
 #include "core/flagset/part.h"
+#include "core/flagset/recent.h"
 #include "core/flagset/withheld.h"
 #include "core/usage/usage.h"
 
@@ -49,6 +50,14 @@ struct flagset {
     } part;
 };
 
+enum { RECENT_CHANGES = 128 };
+
+struct recent_change {
+    uint8_t environment_len, name_len;
+    bool is_segment;
+    uint8_t text[253];
+};
+
 struct flagsets {
     struct alloc *alloc;
     size_t bytes_max;
@@ -65,6 +74,7 @@ struct flagsets {
     struct arena spare;  /* for one question: of flags that are not kept, of documents */
     void *scratch;
     struct prng random;
+    struct recent_change recent[RECENT_CHANGES]; /* by the epoch that they ended */
 };
 
 bool flagset_sound(struct flagset *s, struct span name); /* its definition makes a flag */

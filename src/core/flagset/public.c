@@ -43,6 +43,26 @@ bool flagset_public_has(const struct flagset_public *p, struct span name)
     return low < p->n && span_equal(p->names[low], name);
 }
 
+static uint64_t dependency_id(struct span name, bool is_rule)
+{
+    return hash_bytes(name, is_rule);
+}
+
+bool flagset_public_may_be_outdated(const struct flagset_public *p, struct span prefix,
+                                    const struct flagsets *f, uint64_t epoch)
+{
+    for (; epoch < flagsets_epoch(f); epoch++) {
+        struct flagset_change c = flagsets_change_after(f, epoch);
+        uint64_t id = dependency_id(c.name, c.is_segment);
+        if (!c.name.len || span_starts(c.name, prefix))
+            return true;
+        for (size_t i = 0; i < p->n_needs; i++)
+            if (p->needs[i] == id)
+                return true;
+    }
+    return false;
+}
+
 struct dependency {
     struct span name;
     bool is_rule; /* It is a segment, not a flag. */
@@ -59,7 +79,7 @@ struct walk {
 
 static void add(struct walk *w, struct span name, bool is_rule)
 {
-    uint64_t id = hash_bytes(name, is_rule);
+    uint64_t id = dependency_id(name, is_rule);
     if (map_get(&w->seen, id))
         return;
     map_set(&w->seen, id, w);
@@ -145,6 +165,10 @@ struct flagset_public flagset_list_public(struct flagset *s, struct span prefix,
         w.out.timed |= span_contains(text, SPAN("schedule")) ||
                        span_contains(text, SPAN("timestamp")) || span_contains(text, SPAN("\\u00"));
     }
+    uint64_t *needs = ARENA_ARRAY(arena, uint64_t, w.found.n - w.out.n + 1);
+    for (size_t i = w.out.n; i < w.found.n; i++)
+        needs[w.out.n_needs++] = dependency_id(w.found.items[i].name, w.found.items[i].is_rule);
+    w.out.needs = needs;
     map_close(&w.seen);
     VEC_CLOSE(&w.found, arena->alloc);
     arena_close(&w.scratch);

@@ -11,6 +11,8 @@ struct flagset_public {
     /* A hash of their definitions, and of the prerequisites and segments that these need. A
      * change of any other flag leaves it the same. */
     uint64_t fingerprint;
+    const uint64_t *needs; /* identifies these prerequisites and segments */
+    size_t n_needs;
     bool timed; /* A result may change with time alone. */
 };
 
@@ -20,4 +22,7 @@ const char *flagset_public_warning(struct span before, struct span after, struct
 /* Lists the public flags, as they are served, whose names begin with the prefix. */
 struct flagset_public flagset_list_public(struct flagset *s, struct span prefix,
                                           struct arena *arena);
+/* False if the changes since the list was made, in that epoch, cannot have altered it. */
+bool flagset_public_may_be_outdated(const struct flagset_public *p, struct span prefix,
+                                    const struct flagsets *f, uint64_t epoch);
 bool flagset_public_has(const struct flagset_public *p, struct span name);

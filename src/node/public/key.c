@@ -54,11 +54,14 @@ const struct public_key *public_key_find(struct node *n, const struct public_tok
     if (!account_is_public(&k->account) ||
         !account_find(&k->account, token->id, token->hash, loop_wall_ms(n->loop)))
         return NULL;
-    k->set = flagsets_get(config_get_flag_cache(n), kv, k->account.public_environment);
-    if (k->generation != flagset_generation(k->set)) {
+    struct flagsets *cache = config_get_flag_cache(n);
+    k->set = flagsets_get(cache, kv, k->account.public_environment);
+    if (!k->generation || (k->generation != flagset_generation(k->set) &&
+                           flagset_public_may_be_outdated(&k->flags, k->prefix, cache, k->epoch))) {
         load(k, token->account, record); /* This frees the old list. */
         k->flags = flagset_list_public(k->set, k->prefix, &k->arena);
-        k->generation = flagset_generation(k->set);
     }
+    k->generation = flagset_generation(k->set);
+    k->epoch = flagsets_epoch(cache);
     return k;
 }

@@ -42,7 +42,8 @@ struct public_key {
     struct span name, prefix;
     struct account account;
     int64_t revision;    /* of the account */
-    uint64_t generation; /* of the flag set */
+    uint64_t generation; /* of the flag set; 0 if `flags` is not listed */
+    uint64_t epoch;      /* of the flag cache, when `flags` was last found current */
     struct flagset_public flags;
     struct flagset *set; /* valid until the next use of the flag cache */
 };

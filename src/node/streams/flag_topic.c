@@ -2,7 +2,10 @@
 #include "node/streams/flag_topic.h"
 #include "api/rest/flag/scope.h"
 #include "base/check.h"
+#include "base/text.h"
+#include "base/vec.h"
 #include "core/flagrule/flagrule.h"
+#include "core/flagset/recent.h"
 
 enum {
     SEND_BUDGET_US = 2000,
@@ -23,7 +26,8 @@ struct audience {
     size_t environment_len;
     struct flagrule_bundle *bundle; /* NULL before the first build */
     struct flagrule_bundle *draft;  /* an incomplete build of the next one, or NULL */
-    uint64_t epoch, generation;     /* of the flag cache and the set when `bundle` was built */
+    struct buf levels;              /* the environment and its ancestors, each with its size */
+    uint64_t epoch;                 /* of the flag cache, when `bundle` was last found current */
     bool has_waiters;
 };
 
@@ -38,6 +42,7 @@ struct flag_subscription {
     struct flagrule_bundle *has, *gets;
     struct flagrule_cursor cursor;
     int64_t revision; /* of `gets` */
+    uint64_t digest;  /* of the flags that the client came with; 0 for none */
 };
 
 struct flag_topic {
@@ -198,6 +203,7 @@ static void join_audience(struct flag_subscription *u, struct span environment)
         *a = (struct audience){ .next = x->audiences,
                                 .key = key,
                                 .environment_len = environment.len };
+        buf_open(&a->levels, &n->alloc);
         x->audiences = a;
     }
     if (a == u->audience)
@@ -276,8 +282,68 @@ static struct push_stream *representative(struct node *n, struct audience *a)
     return a->first ? a->first->stream : NULL;
 }
 
-static void build(struct node *n, struct audience *a, struct flagset *set, struct arena *arena)
+static bool has_level(const struct audience *a, struct span environment)
 {
+    for (struct span rest = buf_all(&a->levels), level; span_sized(&rest, SIZE_MAX, &level);)
+        if (span_equal(level, environment))
+            return true;
+    return false;
+}
+
+/* True if the audience may read a flag of this name in one of its levels. */
+static bool may_have_flag(const struct audience *a, struct span name, struct arena *arena)
+{
+    for (struct span rest = buf_all(&a->levels), level; span_sized(&rest, SIZE_MAX, &level);) {
+        struct span key = flagset_key(arena, level, name), first, end;
+        struct span ranges = span_from(buf_all(&a->key), a->environment_len);
+        while (span_sized(&ranges, SIZE_MAX, &first) && span_sized(&ranges, SIZE_MAX, &end) &&
+               span_compare(first, key) <= 0)
+            if (span_compare(key, end) < 0)
+                return true;
+    }
+    return false;
+}
+
+typedef VEC(struct span) names;
+
+/* Lists in order the audience's flags that have changed since its bundle was current. Returns false
+ * if a change can affect other flags too. */
+static bool list_changes(struct node *n, const struct audience *a, names *out)
+{
+    const struct flagsets *cache = config_get_flag_cache(n);
+    for (uint64_t epoch = a->epoch; epoch < flagsets_epoch(cache); epoch++) {
+        struct flagset_change c = flagsets_change_after(cache, epoch);
+        if (c.environment.len && !has_level(a, c.environment))
+            continue;
+        if (!c.name.len || flagrule_depends_on(a->bundle, c.name, c.is_segment))
+            return false;
+        if (c.is_segment || !may_have_flag(a, c.name, &n->turn) ||
+            span_list_contains(out->items, out->n, c.name))
+            continue;
+        VEC_PUSH(out, &n->alloc, c.name);
+        for (size_t i = out->n - 1; i && span_compare(out->items[i - 1], c.name) > 0; i--) {
+            out->items[i] = out->items[i - 1];
+            out->items[i - 1] = c.name;
+        }
+    }
+    return true;
+}
+
+/* Returns NULL if the audience needs a full build. */
+static struct flagrule_bundle *update(struct node *n, const struct audience *a,
+                                      struct flagrule_reader reader, const names *changed)
+{
+    const struct access *x = reader.context;
+    reader.part = flag_scope_select(x->reads_all ? NULL : &x->reader, reader.set, changed->items,
+                                    changed->n, x->arena);
+    return flagrule_update(&reader, a->bundle, changed->items, changed->n,
+                           &n->metrics.flag_rules_compiled);
+}
+
+/* `changed` is NULL if any flag may have changed. */
+static void build(struct node *n, struct audience *a, const names *changed, struct arena *arena)
+{
+    struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv, environment_of(a));
     struct push_stream *s = representative(n, a);
     struct access access;
     if (!s)
@@ -288,22 +354,25 @@ static void build(struct node *n, struct audience *a, struct flagset *set, struc
     };
     while (a->first && !access.reads_some)
         deny(a->first);
+    struct flagrule_bundle *next = a->first && changed ? update(n, a, reader, changed) : NULL;
     const char *refusal = NULL;
     if (!a->bundle && !a->draft && topic_of(n)->alloc.used > (size_t)n->params.flag_cache_bytes)
         refusal = "this member has no memory for more compiled flags; raise --flag-cache-bytes";
-    else if (a->first && !list_flags(&access, set, &reader.part))
+    else if (a->first && !next && !list_flags(&access, set, &reader.part))
         refusal = "a subscription has at most 10,000 flags; use a key of one project";
     while (a->first && refusal) /* After a denial, an SDK evaluates each flag on the server. */
         end_with(a->first, PUSH_DENIED, ERR_ANSWER_TOO_LARGE, refusal);
     if (!a->first)
         return;
-    struct flagrule_bundle *next =
-        flagrule_build(&reader, a->draft ? a->draft : a->bundle, &topic_of(n)->alloc,
-                       &n->metrics.flag_rules_compiled);
+    if (!next)
+        next = flagrule_build(&reader, a->draft ? a->draft : a->bundle, &topic_of(n)->alloc,
+                              &n->metrics.flag_rules_compiled);
     replace(&a->draft, flagrule_is_complete(next) ? NULL : next);
     if (!a->draft) {
         replace(&a->bundle, next);
-        a->generation = flagset_generation(set);
+        buf_reset(&a->levels);
+        for (size_t i = 0; i < access.reader.n_levels; i++)
+            buf_sized(&a->levels, access.levels[i]);
         start_round(n, a);
     }
     flagrule_release(next);
@@ -316,15 +385,16 @@ static bool is_current(const struct node *n, const struct audience *a)
 
 static void refresh(struct node *n, struct audience *a)
 {
-    struct flagsets *cache = config_get_flag_cache(n);
-    struct flagset *set = flagsets_get(cache, n->machine.kv, environment_of(a));
-    struct arena arena;
-    a->epoch = flagsets_epoch(cache);
-    if (a->generation == flagset_generation(set))
-        return;
-    arena_open(&arena, &n->alloc);
-    build(n, a, set, &arena);
-    arena_close(&arena);
+    names changed = { 0 };
+    bool is_listed = a->bundle && !a->draft && list_changes(n, a, &changed);
+    a->epoch = flagsets_epoch(config_get_flag_cache(n));
+    if (!is_listed || changed.n) {
+        struct arena arena;
+        arena_open(&arena, &n->alloc);
+        build(n, a, is_listed ? &changed : NULL, &arena);
+        arena_close(&arena);
+    }
+    VEC_CLOSE(&changed, &n->alloc);
 }
 
 static void free_audience(struct node *n, struct audience *a)
@@ -333,6 +403,7 @@ static void free_audience(struct node *n, struct audience *a)
     flagrule_release(a->bundle);
     flagrule_release(a->draft);
     buf_close(&a->key);
+    buf_close(&a->levels);
     mem_free(&n->alloc, a, sizeof(*a));
 }
 
@@ -372,14 +443,17 @@ static void send_message(struct node *n, struct flag_subscription *u)
 }
 
 /* As with configs, the first message waits a moment for a read index, so that a client that comes
- * from another member does not go back to older flags. */
+ * from another member does not go back to older flags. Many flags at once get less of the
+ * queues' memory than changes do, so that new clients cannot delay established ones. */
 static bool is_ready(struct node *n, struct flag_subscription *u)
 {
     if (u->barrier && !read_barrier_has_passed(n, u->barrier) &&
         loop_now_ms(n->loop) - u->since_ms < CALL_CONFIRM_MS)
         return false;
     u->barrier = 0;
-    return push_has_queue_space(u->stream);
+    return push_has_queue_space(u->stream) &&
+           (u->has || flagrule_size(u->audience->bundle) <= ANSWER_SMALL_BYTES ||
+            admit_has_space_for_new_stream(n));
 }
 
 /* Sends at most one message. Returns true if the subscriber can take another one now. */
@@ -396,7 +470,12 @@ static bool serve(struct node *n, struct flag_subscription *u)
     }
     if (!u->gets) {
         replace(&u->gets, a->bundle);
-        u->cursor = (struct flagrule_cursor){ 0 };
+        /* A client that has these flags already gets a first message without any. */
+        u->cursor = (struct flagrule_cursor){ .started = u->digest &&
+                                                         u->digest == flagrule_digest(u->gets) };
+        if (u->cursor.started)
+            replace(&u->has, u->gets);
+        u->digest = 0;
         u->revision = kv_revision(n->machine.kv);
     }
     send_message(n, u);
@@ -508,6 +587,8 @@ void flag_topic_subscribe(struct push_stream *s, const struct push_message *m)
     *u = (struct flag_subscription){
         .sibling = s->flags, .stream = s, .id = m->id, .since_ms = loop_now_ms(n->loop)
     };
+    if (!hex_parse_u64(m->digest, &u->digest))
+        u->digest = 0;
     s->flags = u;
     s->n++;
     topic_of(n)->n_subscriptions++;

@@ -117,13 +117,33 @@ static bool reader_has_key(const void *reader, struct span key)
     return flag_scope_has_key(reader, key);
 }
 
+static void set_reader(struct flagset_part *part, const struct flag_reader *r, struct arena *arena)
+{
+    part->may_read = reader_has_key;
+    part->reader = memcpy(ARENA_NEW(arena, struct flag_reader), r, sizeof(*r));
+}
+
+struct flagset_part flag_scope_select(const struct flag_reader *r, struct flagset *set,
+                                      const struct span *names, size_t n, struct arena *arena)
+{
+    struct span *readable = ARENA_ARRAY(arena, struct span, n + 1);
+    struct flagset_part part = { .names = readable };
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_version *v = flagset_find(set, names[i], NULL);
+        if (v && (!r || flag_scope_has_key(r, kv_key(v))))
+            readable[part.n++] = names[i];
+    }
+    if (r)
+        set_reader(&part, r, arena);
+    return part;
+}
+
 bool flag_scope_list(const struct flag_reader *r, struct arena *arena, struct flagset_part *out)
 {
     *out = (struct flagset_part){ .n = 0 };
     for (size_t i = 0; i < r->n_levels; i++)
         if (!add_level(r, i, arena, out))
             return false;
-    out->may_read = reader_has_key;
-    out->reader = memcpy(ARENA_NEW(arena, struct flag_reader), r, sizeof(*r));
+    set_reader(out, r, arena);
     return true;
 }

@@ -23,3 +23,7 @@ bool flag_scope_has_key(const struct flag_reader *r, struct span key);
 /* Lists the flags whose effective definition the user may read, and leaves out->id 0. The names are
  * valid until the store changes. Returns false if there are more than FLAGSET_FLAGS_MAX. */
 bool flag_scope_list(const struct flag_reader *r, struct arena *arena, struct flagset_part *out);
+/* Returns the part that flag_scope_list would, but with only those flags that are among `names`.
+ * `r` is NULL for a user who may read all. */
+struct flagset_part flag_scope_select(const struct flag_reader *r, struct flagset *set,
+                                      const struct span *names, size_t n, struct arena *arena);
