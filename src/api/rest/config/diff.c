@@ -1,10 +1,16 @@
 /* Comparing: a config or flag, or all below a prefix, between two revisions or two environments.
  * Only with own=false does what an environment inherits decide which keys are listed. */
 #include "api/rest/change/change.h"
+#include "base/sort.h"
+#include "base/vec.h"
 #include "core/config/change/segments.h"
 #include "core/flagset/flagset.h"
 
-enum { DIFF_ITEMS_MAX = 1000 };
+enum {
+    DIFF_ITEMS_MAX = 1000,
+    DIFF_WRITTEN_MAX = 30000, /* keys that may have changed between two revisions */
+    DIFF_LOOKS_MAX = 250000,  /* writes or keys that are examined to find them */
+};
 
 struct diff_side {
     struct span environment;
@@ -218,27 +224,124 @@ static void side_write(struct jsonw *w, const char *name, const struct diff_side
     jsonw_object_end(w);
 }
 
-static enum err nearest(const struct kv *kv, const struct change_walk *w,
+static enum err nearest(const struct writing *g, const struct change_walk *w, struct span rest,
                         const struct kv_version **out)
 {
     enum err e = ERR_OK;
     *out = NULL;
     for (size_t i = 0; i < w->n && e == ERR_OK && !*out; i++)
-        e = kv_get_from_retained_history(kv, w->prefixes[i], w->revision, out);
+        e = kv_get_from_retained_history(g->kv, ARENA_JOIN(g->arena, w->prefixes[i], rest),
+                                         w->revision, out);
+    return e;
+}
+
+static enum err compare_name(struct writing *g, struct span rest)
+{
+    const struct kv_version *x, *y;
+    enum err e = nearest(g, &g->d->from.walk, rest, &x);
+    if (e == ERR_OK)
+        e = nearest(g, &g->d->to.walk, rest, &y);
+    if (e == ERR_OK)
+        item(g, rest, x, y);
+    return e;
+}
+
+/* ---- two revisions of the same keys, which differ only where something was written ---- */
+
+struct written {
+    const struct kv *kv;
+    struct alloc *alloc;
+    int64_t older, newer;
+    struct span prefix;
+    size_t looks;
+    VEC(struct span) names; /* without their prefixes; they may repeat */
+};
+
+static bool is_within_limits(const struct written *w)
+{
+    return w->looks <= DIFF_LOOKS_MAX && w->names.n <= DIFF_WRITTEN_MAX;
+}
+
+/* Returns false if the history is compacted, or is longer than a scan of the keys would be. */
+static bool find_in_history(struct written *w, struct arena *arena)
+{
+    enum { STEP = 256 };
+    const struct kv_version *step[STEP];
+    struct kv_cursor cursor = { .revision = w->older + 1 };
+    int64_t left = STEP + kv_count(w->kv, w->prefix, kv_prefix_end(w->prefix, arena));
+    if (w->older < kv_compact_revision(w->kv) || w->newer - w->older > left)
+        return false;
+    for (size_t n; left > 0 && is_within_limits(w); left -= STEP, w->looks += n) {
+        n = kv_past(w->kv, &cursor, step, STEP);
+        for (size_t i = 0; i < n && step[i]->mod_revision <= w->newer; i++)
+            if (span_starts(kv_key(step[i]), w->prefix))
+                VEC_PUSH(&w->names, w->alloc, span_from(kv_key(step[i]), w->prefix.len));
+        if (n < STEP || step[n - 1]->mod_revision > w->newer)
+            return true;
+    }
+    return false;
+}
+
+/* A key that is absent at the newer revision may have been deleted since the older one. */
+static bool note_if_newer(void *context, struct span key, const struct kv_version *v)
+{
+    struct written *w = context;
+    if (!span_starts(key, w->prefix))
+        return false;
+    if (!v || v->mod_revision > w->older)
+        VEC_PUSH(&w->names, w->alloc, span_from(key, w->prefix.len));
+    w->looks++;
+    return is_within_limits(w);
+}
+
+/* Returns false if the sides have different keys, or if too many were written. */
+static bool find_written(struct written *w, const struct change_walk *a,
+                         const struct change_walk *b, struct arena *arena)
+{
+    int64_t x = a->revision ? a->revision : kv_revision(w->kv);
+    int64_t y = b->revision ? b->revision : kv_revision(w->kv);
+    w->older = x < y ? x : y;
+    w->newer = x < y ? y : x;
+    for (size_t i = 0; i < a->n; i++) {
+        size_t found = w->names.n;
+        w->prefix = a->prefixes[i];
+        if (a->n != b->n || !span_equal(w->prefix, b->prefixes[i]))
+            return false;
+        if (!find_in_history(w, arena)) {
+            w->names.n = found;
+            kv_scan(w->kv, w->prefix, w->newer, note_if_newer, w);
+        }
+    }
+    return is_within_limits(w);
+}
+
+static int by_name(const void *a, const void *b)
+{
+    return span_compare(*(const struct span *)a, *(const struct span *)b);
+}
+
+static enum err compare_names(struct writing *g, const struct span *names, size_t n)
+{
+    struct sort_entry *sorted = ARENA_ARRAY(g->arena, struct sort_entry, 2 * n + 1);
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < n; i++)
+        sorted[i] = (struct sort_entry){ sort_rank_of_bytes(names[i]), &names[i] };
+    sort_by_rank(sorted, n, by_name, sorted + n);
+    for (size_t i = 0; i < n && e == ERR_OK && !g->truncated; i++)
+        if (!i || by_name(sorted[i - 1].item, sorted[i].item) != 0)
+            e = compare_name(g, *(const struct span *)sorted[i].item);
     return e;
 }
 
 static enum err items_write(struct writing *g)
 {
-    const struct diff_call *d = g->d;
-    const struct kv_version *x, *y;
-    if (!d->key)
-        return config_join_key_ranges_by_name(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
-    enum err e = nearest(g->kv, &d->from.walk, &x);
-    if (e == ERR_OK)
-        e = nearest(g->kv, &d->to.walk, &y);
-    if (e == ERR_OK)
-        item(g, SPAN_NONE, x, y);
+    const struct change_walk *from = &g->d->from.walk, *to = &g->d->to.walk;
+    struct written w = { .kv = g->kv, .alloc = g->arena->alloc };
+    enum err e = g->d->key ? compare_name(g, SPAN_NONE)
+                 : find_written(&w, from, to, g->arena)
+                     ? compare_names(g, w.names.items, w.names.n)
+                     : config_join_key_ranges_by_name(g->kv, from, to, g->arena, item, g);
+    VEC_CLOSE(&w.names, w.alloc);
     return e;
 }
 
