@@ -31,7 +31,7 @@ enum { READ_BYTES = 64 << 10, MESSAGE_MAX = 1 << 30 };
 static void on_response(void *context, struct h2_stream *s, int status,
                         const struct http_header *headers, size_t n)
 {
-    struct client *c = context;
+    struct client *c = *(struct client **)context;
     (void)s;
     c->http = status;
     c->request_id[0] = 0;
@@ -54,7 +54,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
 
 static void on_data(void *context, struct h2_stream *s, struct span data)
 {
-    struct client *c = context;
+    struct client *c = *(struct client **)context;
     (void)s;
     buf_span(&c->in, data);
 }
@@ -62,7 +62,7 @@ static void on_data(void *context, struct h2_stream *s, struct span data)
 static void on_trailers(void *context, struct h2_stream *s, const struct http_header *headers,
                         size_t n)
 {
-    struct client *c = context;
+    struct client *c = *(struct client **)context;
     (void)s;
     cli_update_session_token(c->options, headers, n);
     cli_warn_if_write_is_pending(headers, n);
@@ -71,13 +71,13 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
 
 static void on_end(void *context, struct h2_stream *s)
 {
-    struct client *c = context;
+    struct client *c = *(struct client **)context;
     c->whole = c->stream == s;
 }
 
 static void on_close(void *context, struct h2_stream *s, uint32_t code)
 {
-    struct client *c = context;
+    struct client *c = *(struct client **)context;
     (void)code;
     if (c->stream == s) {
         c->stream = NULL;
@@ -93,7 +93,7 @@ static const struct h2_events events = { .on_response = on_response,
 
 /* ---- bytes ---- */
 
-static bool send_all(struct client *c)
+bool client_flush(struct client *c)
 {
     h2_output(c->h2, c->tls ? &c->plain : &c->wire, SIZE_MAX);
     if (c->tls && c->plain.len) {
@@ -166,7 +166,7 @@ static int check_idle_stream(const struct client *c)
 int client_poll(struct client *c, bool for_ever)
 {
     struct buf plain;
-    if (!send_all(c))
+    if (!client_flush(c))
         return broke(c);
     if (c->over)
         return EXIT_DONE;
@@ -213,11 +213,34 @@ static bool shake_hands(struct client *c, char *why)
     return false;
 }
 
-static bool open_one(struct client *c, const struct options *o, const char *endpoint, char *why)
+static void disconnect(struct client *c)
+{
+    if (c->h2) {
+        h2_close(c->h2);
+        mem_free(&cli_heap, c->owner, sizeof(struct client *));
+    }
+    if (c->tls)
+        tls_close(c->tls);
+    if (c->tls_context)
+        tls_context_close(c->tls_context);
+    if (c->fd >= 0)
+        tcp_close(c->fd);
+    c->h2 = NULL;
+    c->tls = NULL;
+    c->tls_context = NULL;
+    c->fd = -1;
+}
+
+static bool connect_to(struct client *c, const struct options *o, const char *endpoint, char *why)
 {
     struct tcp_address a;
+    struct h2_limits limits;
     bool https;
-    snprintf(c->endpoint, sizeof(c->endpoint), "%s", endpoint);
+    int fd;
+    h2_limits_default(&limits);
+    c->owner = mem_alloc(&cli_heap, sizeof(struct client *));
+    *c->owner = c;
+    c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c->owner);
     if (strcmp(endpoint, CLIENT_PARENT) == 0) {
         snprintf(c->authority, sizeof(c->authority), "localhost");
         c->fd = 0;
@@ -233,8 +256,9 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
              a.port[0] && a.host[0] ? a.host : "localhost", a.port[0] ? ":" : "", a.port);
     if (!a.host[0])
         snprintf(a.host, sizeof(a.host), "127.0.0.1");
-    if (tcp_connect(&a, o->timeout_ms, &c->fd, why) != ERR_OK)
+    if (tcp_connect(&a, o->timeout_ms, &fd, why) != ERR_OK)
         return false;
+    c->fd = fd;
     if (a.port[0]) /* Otherwise an idle stream would never notice that the server's host is gone. */
         tcp_keep_patiently(c->fd, KEEPALIVE_MS);
     if (!https && !o->cacert && !o->insecure_skip_verify)
@@ -244,26 +268,24 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
                              .ca_file = o->cacert,
                              .client = true,
                              .skip_verify = o->insecure_skip_verify };
-    if (tls_context_open(&t, &c->tls_context, why) == ERR_OK) {
-        c->tls = tls_open(c->tls_context, a.port[0] ? a.host : "localhost");
-        if (shake_hands(c, why) && endpoint_is_in_expected_cluster(o, endpoint, why))
-            return true;
-        tls_close(c->tls);
-        tls_context_close(c->tls_context);
-        c->tls = NULL;
-        c->tls_context = NULL;
-    }
-    tcp_close(c->fd);
-    buf_reset(&c->wire); /* The next endpoint must not get the rest of this handshake. */
-    c->heard = false;
-    return false;
+    if (tls_context_open(&t, &c->tls_context, why) != ERR_OK)
+        return false;
+    c->tls = tls_open(c->tls_context, a.port[0] ? a.host : "localhost");
+    return shake_hands(c, why);
 }
 
-static void start_http2(struct client *c)
+static bool open_one(struct client *c, const struct options *o, const char *endpoint, char *why)
 {
-    struct h2_limits limits;
-    h2_limits_default(&limits);
-    c->h2 = h2_open(&cli_heap, H2_CLIENT, &limits, &events, c);
+    snprintf(c->endpoint, sizeof(c->endpoint), "%s", endpoint);
+    if (o->basic_fallback && o->user) /* The login asks this; here one connection serves both. */
+        (void)endpoint_reports_no_leader(o, endpoint);
+    if ((client_adopt_idle(c) || connect_to(c, o, endpoint, why)) &&
+        (!c->tls || endpoint_is_in_expected_cluster(o, endpoint, why)))
+        return true;
+    disconnect(c);
+    buf_reset(&c->wire); /* The next endpoint must not get the rest of this handshake. */
+    c->heard = c->speaks_http2 = false;
+    return false;
 }
 
 struct client *client_open(const struct options *o)
@@ -277,10 +299,12 @@ struct client *client_open(const struct options *o)
     buf_open(&c->plain, &cli_heap);
     buf_open(&c->text, &cli_heap);
     buf_open(&c->given, &cli_heap);
+    buf_open(&c->transport, &cli_heap);
     buf_open(&c->settings, &cli_heap);
     buf_open(&c->token, &cli_heap);
     buf_open(&c->sent.messages, &cli_heap);
     c->options = o;
+    c->fd = -1;
     grpc_reader_open(&c->reader, &cli_heap);
     if (endpoints_have_url_credentials(rest)) {
         cli_error(EXIT_USAGE, "an endpoint must not contain a user or a password: use --user "
@@ -304,12 +328,10 @@ struct client *client_open(const struct options *o)
         print_hint(c, why);
     if (connected) {
         c->untried = rest;
-        start_http2(c);
         if (*rest && !connection_is_pinned_to_member(o))
             client_try_healthy_member(c, endpoint_check_readiness(o, one));
         return c;
     }
-    c->fd = -1;
     client_close(c);
     return NULL;
 }
@@ -323,18 +345,6 @@ static void forget_sent(struct client *c)
     c->sent.kept = c->sent.complete = false;
 }
 
-static void disconnect(struct client *c)
-{
-    if (c->h2)
-        h2_close(c->h2);
-    if (c->tls)
-        tls_close(c->tls);
-    if (c->tls_context)
-        tls_context_close(c->tls_context);
-    if (c->fd >= 0)
-        tcp_close(c->fd);
-}
-
 void client_close(struct client *c)
 {
     disconnect(c);
@@ -343,6 +353,7 @@ void client_close(struct client *c)
     buf_close(&c->plain);
     buf_close(&c->text);
     buf_close(&c->given);
+    buf_close(&c->transport);
     buf_close_wiped(&c->settings);
     buf_close_wiped(&c->token);
     forget_sent(c);
@@ -363,8 +374,7 @@ static struct client *open_at(const struct options *o, const char *endpoint)
     return c;
 }
 
-/* Replaces c's connection with that of `next`, which it frees. */
-static void take_connection(struct client *c, struct client *next)
+void client_take_connection(struct client *c, struct client *next)
 {
     disconnect(c);
     memcpy(c->endpoint, next->endpoint, sizeof(c->endpoint));
@@ -372,14 +382,20 @@ static void take_connection(struct client *c, struct client *next)
     c->fd = next->fd;
     c->tls = next->tls;
     c->tls_context = next->tls_context;
+    c->h2 = next->h2;
+    c->owner = next->owner;
+    *c->owner = c;
     c->heard = next->heard;
+    c->speaks_http2 |= next->speaks_http2;
     buf_reset(&c->plain);
     buf_reset(&c->wire);
     buf_span(&c->wire, buf_all(&next->wire));
-    start_http2(c);
+    buf_reset(&c->transport);
+    buf_span(&c->transport, buf_all(&next->transport));
     next->fd = -1;
     next->tls = NULL;
     next->tls_context = NULL;
+    next->h2 = NULL;
     client_close(next);
 }
 
@@ -409,7 +425,7 @@ bool client_leave_silent_member(struct client *c)
     char one[TCP_ADDRESS_MAX];
     if (!*rest || connection_is_pinned_to_member(o))
         return false;
-    bool sent = send_all(c);
+    bool sent = client_flush(c);
     if (c->over)
         return false;
     if (!sent || poll(&input, 1, endpoint_readiness_probe_timeout_ms(o)) != 0)
@@ -421,7 +437,7 @@ bool client_leave_silent_member(struct client *c)
     if (!next)
         return false;
     c->untried = rest;
-    take_connection(c, next);
+    client_take_connection(c, next);
     return true;
 }
 
@@ -442,7 +458,7 @@ bool client_try_healthy_member(struct client *c, enum err reason)
         cli_error(EXIT_DONE, "%s: this member %s; using %s", c->endpoint,
                   reason == ERR_NO_LEADER ? "reaches no leader" : "is not ready", one);
     c->untried = rest;
-    take_connection(c, next);
+    client_take_connection(c, next);
     return true;
 }
 
@@ -495,7 +511,7 @@ bool client_try_next_member(struct client *c)
     cli_mute_errors(hushed);
     if (!next)
         return false;
-    take_connection(c, next);
+    client_take_connection(c, next);
     return true;
 }
 
@@ -507,89 +523,8 @@ bool client_renew_token(struct client *c)
     c->may_renew = false;
     if (!next)
         return false;
-    take_connection(c, next);
+    client_take_connection(c, next);
     return true;
-}
-
-/* ---- keeping the connection between requests ---- */
-
-/* After a longer pause the member may have failed, which only client_open finds out. */
-enum { IDLE_MS = 5000 };
-
-static struct {
-    struct client *client;
-    size_t untried_len; /* `untried` points into options that may be gone */
-    int64_t until_ms;
-} idle;
-
-/* Includes the process ID, because a forked child must not use its parent's connection. */
-static void describe_settings(const struct options *o, struct buf *out)
-{
-    const char *texts[] = {
-        connection_endpoints(o), o->named_endpoint, o->cacert, o->cert, o->key, o->user,
-        o->password_file,        o->token
-    };
-    buf_format(out, "%d %d %d %d", (int)getpid(), o->insecure_skip_verify, o->is_source,
-               connection_is_pinned_to_member(o));
-    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
-        buf_format(out, " %d:%s", texts[i] ? (int)strlen(texts[i]) : -1, texts[i] ? texts[i] : "");
-}
-
-/* Input on an idle connection most likely means that the server is closing it. */
-static bool is_idle_client_usable(struct span settings)
-{
-    struct client *c = idle.client;
-    return c && span_equal(buf_all(&c->settings), settings) && loop_lasting_ms() < idle.until_ms &&
-           poll(&(struct pollfd){ .fd = c->fd, .events = POLLIN }, 1, 0) == 0;
-}
-
-static struct client *take_idle_client(const struct options *o)
-{
-    struct client *c = idle.client;
-    idle.client = NULL;
-    c->options = o;
-    c->untried = strchr(connection_endpoints(o), 0) - idle.untried_len;
-    tcp_set_timeout(c->fd, o->timeout_ms);
-    client_clear_response(c);
-    /* Other credentials are cheap to read again, and the command may have changed them. */
-    c->proven = c->may_renew = c->uses_password;
-    if (!c->proven)
-        buf_reset(&c->token);
-    return c;
-}
-
-struct client *client_borrow(const struct options *o)
-{
-    struct buf settings;
-    buf_open(&settings, &cli_heap);
-    describe_settings(o, &settings);
-    struct client *c =
-        is_idle_client_usable(buf_all(&settings)) ? take_idle_client(o) : client_open(o);
-    if (c && !c->settings.len)
-        buf_span(&c->settings, buf_all(&settings));
-    buf_close_wiped(&settings);
-    return c;
-}
-
-void client_release(struct client *c)
-{
-    bool served = c->http == 200 ? c->code <= 0 : c->http < 500 && c->http != 401;
-    if (!served || !c->over || !c->whole || strcmp(c->endpoint, CLIENT_PARENT) == 0 ||
-        !send_all(c) || h2_done(c->h2)) {
-        client_close(c);
-        return;
-    }
-    client_close_idle();
-    idle.client = c;
-    idle.untried_len = strlen(c->untried);
-    idle.until_ms = loop_lasting_ms() + IDLE_MS;
-}
-
-void client_close_idle(void)
-{
-    if (idle.client)
-        client_close(idle.client);
-    idle.client = NULL;
 }
 
 /* ---- calls ---- */
@@ -644,6 +579,8 @@ static int take_token(struct client *c)
     if (ok)
         buf_span(&c->token, r.token);
     c->uses_password = c->was_accepted = ok;
+    if (ok)
+        client_remember_login(c);
     arena_close(&arena);
     return ok ? EXIT_DONE
               : cli_error(
@@ -725,9 +662,31 @@ static int use_basic(struct client *c, const struct pb_authenticate_request *r)
     struct client *next = open_at(c->options, c->endpoint);
     if (!next)
         return EXIT_UNREACHABLE;
-    take_connection(c, next);
+    client_take_connection(c, next);
     credentials_write_basic(r->name, r->password, &c->token);
     return EXIT_DONE;
+}
+
+/* Reading or writing one config of a project takes two REST requests. The server checks the
+ * password only for the first, so a login would just add a round trip and a write to the log. */
+static bool is_brief(const struct options *o)
+{
+    return o->project && o->verb && o->verb->path && strcmp(o->of->name, "config") == 0 &&
+           !option_flag_if_declared(o, "wait");
+}
+
+static bool basic_was_refused;
+
+bool client_give_up_basic(struct client *c)
+{
+    if (!c->tries_basic)
+        return false;
+    if (span_contains(buf_all(&c->in), span_text(err_code(ERR_AUTH_FAILED))))
+        credentials_record_refusal(c->options->user, c->endpoint);
+    basic_was_refused = true;
+    c->tries_basic = c->proven = false;
+    buf_reset(&c->token);
+    return true;
 }
 
 static int log_in(struct client *c, const struct pb_authenticate_request *r)
@@ -737,6 +696,13 @@ static int log_in(struct client *c, const struct pb_authenticate_request *r)
     struct buf request;
     if (credentials_were_refused(c->options->user, c->endpoint))
         return cli_print_grpc_error(c->options, EXIT_REFUSED, wrong_password);
+    if (client_reuse_login(c))
+        return EXIT_DONE;
+    c->tries_basic = is_brief(c->options) && !basic_was_refused;
+    if (c->tries_basic) {
+        credentials_write_basic(r->name, r->password, &c->token);
+        return EXIT_DONE;
+    }
     if (c->options->basic_fallback &&
         (login_failed || endpoint_reports_no_leader(c->options, c->endpoint)))
         return use_basic(c, r);
@@ -895,7 +861,7 @@ int client_send(struct client *c, const struct buf *message)
     if (!c->stream)
         return EXIT_DONE; /* it has ended: client_next tells how */
     write_message(c, message, false);
-    return send_all(c) ? EXIT_DONE : broke(c);
+    return client_flush(c) ? EXIT_DONE : broke(c);
 }
 
 int client_next(struct client *c, bool for_ever, struct span *message)

@@ -10,13 +10,14 @@ struct client;
  * and returns NULL if it cannot connect to any. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
-/* Like client_open and client_close, for a few requests. client_release keeps the connection and
- * its login if the member has served the last request, and the next client_borrow for the same
- * endpoints and credentials reuses them. Use client_open for a stream that lasts, or to make sure
- * of a new connection. */
+/* Like client_open and client_close, for a few requests. client_release keeps the connection if the
+ * member has served the last request, and the next client for that member takes it over.
+ * client_borrow also stays with that member, and reuses the last login with the same password. Use
+ * client_open to check the endpoints and to log in again, as for a stream that lasts. */
 struct client *client_borrow(const struct options *o);
 void client_release(struct client *c);
-void client_close_idle(void); /* closes the connection that client_release has kept */
+void client_release_probe(struct client *c); /* does not replace a connection that is kept */
+void client_close_idle(void);                /* forgets the kept connection and the login */
 /* A special endpoint with which a child process reaches the cluster member that started it. The
  * connection is the child's standard input. */
 #define CLIENT_PARENT "parent:"
@@ -108,7 +109,7 @@ bool client_was_denied(const struct client *c); /* in the last gRPC call */
 int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response);
 
-/* ---- timeout.c ---- */
+/* ---- leader.c ---- */
 
 /* Reports that the server did not answer in time, with the cause if the server knows it. Returns
  * EXIT_UNREACHABLE. */

@@ -123,6 +123,8 @@ static bool move_after_refusal(struct client *c, const char *method)
 {
     if (c->http < 500 && !refuses_token(c))
         c->may_renew = c->uses_password;
+    if (c->http == 401 && client_give_up_basic(c))
+        return true;
     return client_try_healthy_member(
                c, http_parse_retryable_error(method, c->http, buf_all(&c->in))) ||
            (refuses_token(c) && (client_try_next_member(c) || client_renew_token(c)));

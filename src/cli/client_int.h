@@ -13,7 +13,8 @@ struct client {
     struct tls_context *tls_context;
     struct tls *tls;
     struct h2 *h2;
-    bool speaks_http2; /* valid HTTP/2 has arrived */
+    struct client **owner; /* the context of h2, which may move to another client */
+    bool speaks_http2;     /* valid HTTP/2 has arrived */
     /* `heard` is true once any data has arrived. `wants_tls` is true if the server sent TLS data on
      * a plaintext connection. */
     bool heard, wants_tls;
@@ -21,7 +22,9 @@ struct client {
     struct grpc_reader reader;
     struct buf in, wire, plain, text, given;
     const struct options *options;
-    struct buf settings; /* what a later client_borrow must have in common with this one */
+    struct buf
+        transport;       /* what a client must have in common with this one to use its connection */
+    struct buf settings; /* likewise, for a client_borrow that reuses the client; empty if opened */
     struct buf token;
     bool proven;       /* true once client_log_in has run */
     struct span rest;  /* the part of `in` that is not yet parsed */
@@ -38,6 +41,7 @@ struct client {
     char request_id[64]; /* the request ID in the HTTP response; empty if it has none */
     const char *untried; /* the endpoints that follow this one */
     bool uses_login;     /* the token is that of a stored login */
+    bool tries_basic;    /* the token is the password itself, to save the round trip of a login */
     bool uses_password;  /* this client has obtained the token with a password */
     /* True if the client may log in again when the server rejects its token. This requires that the
      * token was obtained with a password (uses_password), and that the server has accepted the
@@ -52,6 +56,7 @@ struct client {
     } sent;
 };
 
+bool client_flush(struct client *c); /* false if the connection is broken */
 int client_poll(struct client *c, bool for_ever);
 void client_clear_response(struct client *c);
 size_t client_add_header(struct http_header *headers, size_t n, const char *name,
@@ -60,5 +65,18 @@ bool client_leave_silent_member(struct client *c);
 /* Logs in again and reconnects, after the server has rejected a token that it accepted earlier.
  * Returns true if the request should be repeated, which happens at most once per request. */
 bool client_renew_token(struct client *c);
+/* Call this after status 401. Returns true if the request carried the password in place of a token,
+ * and should be repeated: the login then explains the refusal. */
+bool client_give_up_basic(struct client *c);
 /* Reports an incomplete response. `may_write` is false if the request is known to be a read. */
 int client_report_cut_off(const struct client *c, bool may_write);
+/* Replaces c's connection with that of `next`, which it frees. */
+void client_take_connection(struct client *c, struct client *next);
+
+/* ---- client_idle.c ---- */
+
+/* Takes over the kept connection if it leads to c->endpoint with the same TLS options. */
+bool client_adopt_idle(struct client *c);
+void client_remember_login(const struct client *c);
+/* Gives a borrowed client the token that its user and password have obtained before, if any. */
+bool client_reuse_login(struct client *c);

@@ -22,6 +22,7 @@ struct rest_page {
     bool has_after;
     /* The decoded page token: the previous page's last key, or the route's own cursor. */
     struct span after;
+    struct span name_prefix;
 };
 
 /* ---- the request ---- */
@@ -42,6 +43,15 @@ static bool decode_token(struct span token, struct arena *arena, struct span *ou
     return good;
 }
 
+/* Returns a text that sorts just before all names with this prefix. */
+static struct span name_before(struct span prefix, struct arena *arena)
+{
+    uint8_t last = prefix.len ? prefix.data[prefix.len - 1] : 0;
+    uint8_t end[] = { (uint8_t)(last - 1), 0xff };
+    return last ? ARENA_JOIN(arena, span_of(prefix.data, prefix.len - 1), span_of(end, 2))
+                : SPAN_NONE;
+}
+
 /* Appends the paging parameters in the form that the route expects. They override earlier ones,
  * because routes use the last value of a repeated parameter. */
 static struct span translate_query(struct span query, const struct rest_page *p, int route,
@@ -59,9 +69,10 @@ static struct span translate_query(struct span query, const struct rest_page *p,
     buf_span(&b, query);
     if (*p->list->limit)
         buf_format(&b, "&%s=%zu", p->list->limit, p->size < most ? p->size : most);
-    if (*p->list->cursor && p->has_after) {
+    struct span after = p->has_after ? p->after : name_before(p->name_prefix, arena);
+    if (*p->list->cursor && (p->has_after || after.len)) {
         buf_format(&b, "&%s=", p->list->cursor);
-        percent_encode(p->after, "", &b);
+        percent_encode(after, "", &b);
     }
     return arena_take(arena, &b);
 }
@@ -70,7 +81,7 @@ enum err rest_convert_paging_params(struct http_request *http, struct arena *are
                                     struct rest_call *call, const char **detail)
 {
     const struct list *l = &lists[call->route];
-    struct span size, token = SPAN_NONE, unused;
+    struct span size, token = SPAN_NONE, prefix, unused;
     int64_t n = REST_PAGE_DEFAULT;
     if (!l->field)
         return ERR_OK;
@@ -88,6 +99,9 @@ enum err rest_convert_paging_params(struct http_request *http, struct arena *are
     if (p->has_after && !decode_token(token, arena, &p->after))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "page_token must be the next_page_token of the previous page");
+    if (*l->key && query_remove_param(&http->query, "name_prefix", arena, &prefix) &&
+        http_decode(prefix, true, arena, &p->name_prefix) != ERR_OK)
+        return http_refuse(detail, ERR_BAD_REQUEST, "a percent escape in the query is not valid");
     http->query = translate_query(http->query, p, call->route, arena);
     bool has_the_shape = has_own_tokens(l) && strcmp(l->field, "items") == 0;
     call->page = has_the_shape ? NULL : p;
@@ -174,9 +188,10 @@ static struct span key_of(struct span item, const char *fields, struct arena *ar
     return ARENA_JOIN(arena, first, SPAN("\0"), second);
 }
 
-static bool follows_token(const struct rest_page *page, struct span key)
+static bool is_wanted(const struct rest_page *page, struct span key)
 {
-    return !page->has_after || span_compare(key, page->after) > 0;
+    return span_starts(key, page->name_prefix) &&
+           (!page->has_after || span_compare(key, page->after) > 0);
 }
 
 /* Inserts an item into the sorted array `items`. Of the items that sort after the page token, the
@@ -186,7 +201,7 @@ static struct item *insert_item(const struct rest_page *page, struct item *items
                                 struct item item)
 {
     size_t at = 0;
-    if (!follows_token(page, item.key) ||
+    if (!is_wanted(page, item.key) ||
         (*n > page->size && span_compare(item.key, items[page->size].key) >= 0))
         return NULL;
     for (size_t end = *n; at < end;) {
@@ -329,6 +344,6 @@ bool rest_key_is_within_current_page(const struct rest_page_window *window, stru
     if (!window)
         return true;
     key = key_in_response(key, window->arena);
-    return window->n && follows_token(window->page, key) &&
+    return window->n && is_wanted(window->page, key) &&
            span_compare(key, window->items[window->n - 1].key) <= 0;
 }

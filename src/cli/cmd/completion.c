@@ -110,29 +110,32 @@ static bool offer_choices(const char *list, const char *begun)
 
 /* ---- names that the server knows ---- */
 
-enum { NAMES_MAX = 200, WAIT_MS = 1000 };
+enum { NAMES_MAX = 1000, WAIT_MS = 1000 };
 
 static const struct source {
-    const char *of, *path;     /* command or option; path: ends where what was typed may follow */
-    const char *list, *member; /* of the answer; member NULL: the items are texts */
+    const char *of, *path;     /* `of` is a command or an option */
+    const char *list, *member; /* of the route's own response; without a member, items are texts */
+    /* How the server learns what was typed: from name_prefix, from the route's own parameter
+     * `prefix`, or not at all, because the items are the newest numbers or only a few. */
+    enum { BY_NAME, BY_PREFIX, UNFILTERED } filter;
 } sources[] = {
-    { "project", "/v1/projects", "projects", "name" },
-    { "config", "/v1/config?limit=200&prefix=", "items", "key" },
-    { "flag", "/v1/flags", "flags", "name" },
-    { "segment", "/v1/segments", "segments", "name" },
-    { "secret", "/v1/secrets?prefix=", "names", NULL },
-    { "schema", "/v1/schemas", "items", "key" },
-    { "guard", "/v1/guards", "items", "key" },
-    { "service", "/v1/services", NULL, NULL },
-    { "user", "/v1/users", "users", "name" },
-    { "role", "/v1/roles", "roles", "name" },
-    { "service-account", "/v1/service-accounts", "service_accounts", "name" },
-    { "draft", "/v1/drafts", "items", "id" },
-    { "rollout", "/v1/rollouts", "items", "id" },
-    { "watch", "/v1/projects/", "metrics", "name" }, /* of the selected project */
-    { "environment", "/v1/environments", "items", "name" },
-    { "parent", "/v1/environments", "items", "name" },
-    { "to-environment", "/v1/environments", "items", "name" },
+    { "project", "/v1/projects", "projects", "name", BY_NAME },
+    { "config", "/v1/config?limit=200", "items", "key", BY_PREFIX },
+    { "flag", "/v1/flags", "flags", "name", BY_PREFIX },
+    { "segment", "/v1/segments", "segments", "name", BY_PREFIX },
+    { "secret", "/v1/secrets", "names", NULL, BY_NAME },
+    { "schema", "/v1/schemas", "items", "key", BY_NAME },
+    { "guard", "/v1/guards", "items", "key", BY_NAME },
+    { "service", "/v1/services", NULL, NULL, BY_NAME },
+    { "user", "/v1/users", "users", "name", BY_NAME },
+    { "role", "/v1/roles", "roles", "name", BY_NAME },
+    { "service-account", "/v1/service-accounts", "service_accounts", "name", BY_NAME },
+    { "draft", "/v1/drafts", "items", "id", UNFILTERED },
+    { "rollout", "/v1/rollouts", "items", "id", UNFILTERED },
+    { "watch", "/v1/projects/", "metrics", "name", UNFILTERED }, /* of the selected project */
+    { "environment", "/v1/environments", "items", "name", BY_NAME },
+    { "parent", "/v1/environments", "items", "name", BY_NAME },
+    { "to-environment", "/v1/environments", "items", "name", BY_NAME },
 };
 
 /* Offers `below` and the item's name, if that starts with `stem`, which is left out. */
@@ -212,13 +215,14 @@ static void offer_names(const struct typed *t, const char *of)
     const char *stem = project_stem(t, o.project, of);
     if (strcmp(of, "secret") == 0 && slash) /* one folder at a time */
         snprintf(below, sizeof(below), "%.*s", (int)(slash - last(t)) + 1, last(t));
-    if (s->path[strlen(s->path) - 1] == '=')
-        path_add(&path,
-                 strcmp(of, "secret") == 0 ? below : arena_format(t->arena, "%s%s", stem, last(t)),
-                 "/");
+    const char *prefix = arena_format(t->arena, "%s%s", stem, last(t) + strlen(below));
+    path_query(&path, "prefix", s->filter == BY_PREFIX ? prefix : below[0] ? below : NULL);
     path_query(&path, "environment", option_text(&t->o, "environment"));
-    if (door_read(&o, "GET", &path, SPAN_NONE, &answer) == EXIT_DONE) {
-        const json_t *list = s->list ? json_object_get(answer, s->list) : answer, *item;
+    if ((s->filter == BY_NAME ? door_read_names(&o, &path, prefix, NAMES_MAX, &answer)
+                              : door_read(&o, "GET", &path, SPAN_NONE, &answer)) == EXIT_DONE) {
+        const json_t *list = json_object_get(answer, "items"), *item;
+        if (!list)
+            list = s->list ? json_object_get(answer, s->list) : answer;
         size_t i;
         const char *name;
         if (json_is_object(list)) /* by name */

@@ -40,9 +40,9 @@ static bool is_full_name(const struct options *o, const char *name)
 
 static json_t *find_project(const json_t *list, const char *name)
 {
-    json_t *project;
+    json_t *project, *page = json_object_get(list, "items");
     size_t i;
-    json_array_foreach(json_object_get(list, "projects"), i, project)
+    json_array_foreach(page ? page : json_object_get(list, "projects"), i, project)
     {
         if (strcmp(jsonr_get_string(project, "name"), name) == 0)
             return json_incref(project);
@@ -50,8 +50,9 @@ static json_t *find_project(const json_t *list, const char *name)
     return NULL;
 }
 
-/* Reads this member's copy, so that a verb that works without a quorum does so in a project too. */
-static int list_quietly(const struct options *o, json_t **list)
+/* Reads this member's copy, so that a verb that works without a quorum does so in a project too.
+ * The project's own route would also list its members and keys, and audit a refusal. */
+static int list_quietly(const struct options *o, const char *name, json_t **list)
 {
     struct options quiet = *o;
     struct buf path;
@@ -61,7 +62,7 @@ static int list_quietly(const struct options *o, json_t **list)
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/projects");
     client_enable_rate_limit_retries(); /* This read may use up the rate that the verb needs. */
-    int status = door_read(&quiet, "GET", &path, SPAN_NONE, list);
+    int status = door_read_names(&quiet, &path, name, 1, list);
     buf_close(&path);
     return status;
 }
@@ -106,7 +107,7 @@ static int find_latest(struct options *o, struct arena *arena)
 static int load_record(struct options *o, struct arena *arena)
 {
     json_t *list;
-    int status = list_quietly(o, &list);
+    int status = list_quietly(o, o->project, &list);
     bool answered = list != NULL; /* Otherwise the error has been printed. */
     o->project_record = find_project(list, o->project);
     json_decref(list);
@@ -130,7 +131,7 @@ static void load_record_of_key(struct options *o, struct arena *arena)
     if (!name[0] || (o->verb->names.kind < NAMES_CONFIG && !of_environments))
         return;
     bool muted = cli_mute_errors(true);
-    bool failed = list_quietly(o, &list) != EXIT_DONE;
+    bool failed = list_quietly(o, name, &list) != EXIT_DONE;
     cli_mute_errors(muted);
     o->project_record = find_project(list, name);
     const char *role = jsonr_get_string(o->project_record, "role");
@@ -142,12 +143,12 @@ static void load_record_of_key(struct options *o, struct arena *arena)
 /* ---- the record for confman run, which also starts during an outage ---- */
 
 /* Like libconfman, keeps trying for the length of --timeout, unless there is a cache to use. */
-static int list_for_run(const struct options *o, bool has_cache, json_t **list)
+static int list_for_run(const struct options *o, const char *name, bool has_cache, json_t **list)
 {
     bool muted = cli_mute_errors(true);
     int64_t deadline_ms = loop_lasting_ms() + (has_cache ? 0 : o->timeout_ms);
     int status;
-    while ((status = list_quietly(o, list)) == EXIT_UNREACHABLE &&
+    while ((status = list_quietly(o, name, list)) == EXIT_UNREACHABLE &&
            loop_lasting_ms() < deadline_ms) {
         json_decref(*list);
         usleep(RETRY_MS * 1000);
@@ -163,7 +164,7 @@ static int load_record_for_run(struct options *o, struct arena *arena)
     if (!name[0])
         return EXIT_DONE;
     const char *cached = run_cached_environment(o, name, arena);
-    int status = list_for_run(o, cached != NULL, &list);
+    int status = list_for_run(o, name, cached != NULL, &list);
     o->project_record = find_project(list, name);
     bool failed = status != EXIT_DONE;
     bool is_key = span_is(credentials_key_project(o), name);

@@ -827,7 +827,7 @@ int cli_run_secret_import_command(const struct options *o, struct arena *arena)
     int status = open_source(&im);
     if (status == EXIT_DONE)
         status = confirm_overwrite(o);
-    if (status != EXIT_DONE || !(im.client = client_open(&im.options)))
+    if (status != EXIT_DONE || !(im.client = client_borrow(&im.options)))
         return status != EXIT_DONE ? status : EXIT_UNREACHABLE;
     cli_heap.wipes = true;
     buf_open(&im.answer, &cli_heap);

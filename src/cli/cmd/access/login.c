@@ -15,14 +15,14 @@ static int ask(const struct options *o, const char *method, const char *path, js
 {
     char why[JSONR_WHY_MAX];
     struct span answer;
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     *out = NULL;
     if (!c)
         return EXIT_UNREACHABLE;
     int status = client_http(c, method, path, SPAN_NONE, &answer);
     if (status == EXIT_DONE && jsonr_read(answer, out, why) != ERR_OK)
         status = cli_report_malformed_response();
-    client_close(c);
+    client_release(c);
     return status;
 }
 
@@ -64,7 +64,7 @@ static int login_by_password(const struct options *o, struct arena *arena, struc
         return EXIT_UNREACHABLE;
     int status = client_http(c, "GET", "/v1/me", SPAN_NONE, &answer); /* logs in before */
     *token = arena_copy(arena, client_token(c));
-    client_close(c);
+    client_release(c);
     if (status != EXIT_DONE)
         return status;
     return token->len ? EXIT_DONE

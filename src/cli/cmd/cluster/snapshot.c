@@ -125,7 +125,11 @@ static bool accepts_stale(const struct options *o)
 static int connect_to_member(struct options *o, struct client **c, enum source_state *state)
 {
     const char *consistency = o->consistency;
+    char first[TCP_ADDRESS_MAX];
     *state = SOURCE_UNCONFIRMED;
+    /* The result is cached, and the client takes over the probe's connection. */
+    if (endpoints_next(&(const char *){ o->endpoint }, first))
+        (void)endpoint_reports_no_leader(o, first);
     *c = client_open(o);
     if (!*c)
         return EXIT_UNREACHABLE;

@@ -43,13 +43,13 @@ int lock_is_of_project(const struct options *o, struct arena *arena, bool *out)
     *out = option_given(o, "environment") || (o->project_typed && o->project);
     if (*out)
         return EXIT_DONE;
-    struct client *c = client_open(o);
+    struct client *c = client_borrow(o);
     if (!c)
         return EXIT_UNREACHABLE;
     client_expect(c, ERR_PERMISSION_DENIED);
     int status = lock_read_key(c, arena_format_span(arena, "%s/", o->args[0]), arena, &unused);
     bool denied = client_expect(c, ERR_OK);
-    client_close(c);
+    client_release(c);
     /* Without authentication nothing is denied, but a key must get the same lock as with it. */
     *out = denied ? credentials_key_project(o).len || get_is_true(o, "/v1/projects", "projects")
                   : status == EXIT_DONE && credentials_key_project(o).len &&

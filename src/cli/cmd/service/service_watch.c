@@ -140,7 +140,7 @@ int cli_run_service_watch_command(const struct options *o, struct arena *arena)
     path_query(&path, "ns", option_text(o, "ns"));
     buf_u8(&path, 0);
     do { /* reconnects when a server stops or fails, since another may respond */
-        struct client *c = client_open(o);
+        struct client *c = w.received_any ? client_open(o) : client_borrow(o);
         w.services = w.running = false;
         buf_open(&w.text, arena->alloc);
         status = c ? client_follow(c, (const char *)path.data, on_data, &w) : EXIT_UNREACHABLE;
