@@ -330,6 +330,29 @@ class CaTest(Case):
             self.assertIn("new key", self.refused(409, "ca_in_use", self.root, "PUT", self.path,
                                                   body))
 
+    def test_a_new_root_keeps_the_name_constraints(self) -> None:
+        _, key = self.openssl.root("unused")
+        narrow = self.openssl.run("req", "-x509", "-key", self.openssl.file(key), "-subj",
+                                  "/CN=narrow", "-days", "60", "-addext",
+                                  "keyUsage=keyCertSign,cRLSign", "-addext",
+                                  "nameConstraints=critical,permitted;DNS:" + self.host)
+        self.root.put(self.path, dict(certificate=narrow, key=key, replace=True))
+        new = self.root.put(self.path, dict(replace=True))["certificate"]
+        self.openssl.handshake(self.issue(), new)
+        self.assertIn("name constraints", self.refused(
+            422, "certificate_refused", self.app, "POST", "certificates",
+            dict(csr=self.openssl.request("other.%s.svc" % self.name)[0], ca=self.name)))
+
+    def test_a_replacement_that_cuts_off_clients_needs_force(self) -> None:
+        company = self.openssl.root("company")
+        self.issue()
+        csr = self.root.put(self.path, dict(replace=True, kind="intermediate"))["csr"]
+        body = dict(certificate=self.openssl.sign(csr, company, is_ca=True) + company[0])
+        self.assertIn("--force", self.refused(409, "ca_in_use", self.root, "PUT", self.path, body))
+        self.openssl.handshake(self.issue(), self.created["certificate"])
+        self.root.put(self.path + "?force=true", body)
+        self.openssl.handshake(self.issue(), company[0])
+
     def test_the_limits_of_issuers_and_of_a_record(self) -> None:
         first = self.issue()
         for _ in range(7):

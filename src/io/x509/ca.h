@@ -76,9 +76,10 @@ struct x509_issued {
  * constraints or path length of its chain. */
 const char *x509_sign_cert(const struct x509_signer *signer, const struct cert_profile *profile,
                            struct span public_key, struct arena *arena, struct x509_issued *out);
-/* Makes a self-signed CA. */
+/* Makes a self-signed CA. If the profile has no name constraints, it keeps the first ones in the
+ * chain `former`, which may be empty. */
 const char *x509_sign_root(struct span private_key, const struct cert_profile *profile,
-                           struct arena *arena, struct x509_issued *out);
+                           struct span former, struct arena *arena, struct x509_issued *out);
 /* Signs the subject, key and constraints of the CA `ca`, for as long as both CAs are valid. */
 const char *x509_sign_cross(const struct x509_signer *signer, struct span ca, struct arena *arena,
                             struct x509_issued *out);

@@ -61,7 +61,7 @@ static struct ca new_ca(const struct ca *parent, struct cert_profile p, struct x
 {
     struct x509_issued made;
     CHECK(!(parent ? x509_sign_cert(parent->signer, &p, key.public_key, &arena, &made)
-                   : x509_sign_root(key.private_key, &p, &arena, &made)));
+                   : x509_sign_root(key.private_key, &p, SPAN_NONE, &arena, &made)));
     struct span chain = ARENA_JOIN(&arena, made.certificate, parent ? parent->chain : SPAN_NONE);
     signers[n_signers] = x509_signer_open(chain, key.private_key);
     CHECK(signers[n_signers] != NULL);

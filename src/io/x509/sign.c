@@ -255,8 +255,20 @@ const char *x509_sign_cert(const struct x509_signer *s, const struct cert_profil
                 !p->is_ca && !p->names.of[CERT_DNS].n, arena, out);
 }
 
+static void keep_name_constraints(X509 *cert, struct span former)
+{
+    STACK_OF(X509) *path = x509_load_certs(former);
+    for (int i = 0; i < sk_X509_num(path); i++) {
+        X509 *ca = sk_X509_value(path, i);
+        int at = X509_get_ext_by_NID(ca, NID_name_constraints, -1);
+        if (at >= 0 && X509_get_ext_by_NID(cert, NID_name_constraints, -1) < 0)
+            CHECK(X509_add_ext(cert, X509_get_ext(ca, at), -1));
+    }
+    sk_X509_pop_free(path, X509_free);
+}
+
 const char *x509_sign_root(struct span private_key, const struct cert_profile *profile,
-                           struct arena *arena, struct x509_issued *out)
+                           struct span former, struct arena *arena, struct x509_issued *out)
 {
     struct cert_profile p = *profile;
     p.is_ca = true;
@@ -266,6 +278,8 @@ const char *x509_sign_root(struct span private_key, const struct cert_profile *p
     CHECK(self.cert != NULL);
     bool good = self.key && describe(self.cert, &p, x509_public_key(self.key, arena),
                                      p.path_length < 0 ? INT_MAX : p.path_length);
+    if (former.len)
+        keep_name_constraints(self.cert, former);
     const char *why = sign(&self, self.cert, good, false, arena, out);
     EVP_PKEY_free(self.key);
     return self.key ? why : "the private key is malformed";

@@ -265,7 +265,7 @@ struct setup_task {
     struct pki_setup setup;
     int64_t now_s;
     struct span trusted; /* the CAs of members, users and the mesh */
-    struct span old_id, old_anchor, old_intermediates;
+    struct span old_id, old_anchor, old_intermediates, old_chain;
     int64_t old_until_s;
     bool key_is_known; /* Its holder could use a cross certificate to sign under the old root. */
     bool needs_root;   /* Only Vault's API takes a chain without one, as Vault does. */
@@ -358,7 +358,7 @@ static const char *make_issuer(struct pki_job *j)
         return t->csr.len ? NULL : "a name of the CA is malformed or too long";
     }
     if (s->source == PKI_NEW_ROOT &&
-        (why = x509_sign_root(s->private_key, &s->profile, &j->arena, &root)))
+        (why = x509_sign_root(s->private_key, &s->profile, t->old_chain, &j->arena, &root)))
         return why;
     if ((why = x509_import_ca(root.der.len ? root.certificate : s->certificates, s->private_key,
                               t->now_s, &j->arena, &ca)))
@@ -395,6 +395,7 @@ static enum err start_setup(struct pki_work *w, const struct pki_setup *s)
                               .old_id = arena_copy(arena, old->id),
                               .old_anchor = arena_copy(arena, old->anchor),
                               .old_intermediates = arena_copy(arena, old->intermediates),
+                              .old_chain = arena_copy(arena, old->chain),
                               .old_until_s = old->until_s,
                               .needs_root = !s->is_delegated };
     t->key_is_known = s->source == PKI_SIGNED
@@ -449,6 +450,14 @@ static enum err add_issuer(struct pki_work *w, const struct pki_issuer *made, st
     return ERR_OK;
 }
 
+/* True if clients that trust the CA today would refuse what the new issuer signs. OpenSSL takes the
+ * first issuer with the right name, so an intermediate hides its own cross certificate. */
+static bool cuts_off_clients(struct pki_work *w, const struct setup_task *t)
+{
+    return (t->warning || (t->made.cross.len && t->made.intermediates.len)) &&
+           pki_in_use_until_s(w->request->call->node, w->ca, SPAN_NONE);
+}
+
 enum err pki_set_up(struct pki_work *w, const struct pki_setup *setup, struct pki_ca *out)
 {
     struct call *call = w->request->call;
@@ -467,6 +476,11 @@ enum err pki_set_up(struct pki_work *w, const struct pki_setup *setup, struct pk
     if (j->why)
         return PKI_FAIL(w, ERR_CA_INVALID, "%s", j->why);
     struct setup_task *t = j->task;
+    if (setup->protects_clients && cuts_off_clients(w, t))
+        return PKI_FAIL(w, ERR_CA_IN_USE,
+                        "clients that trust only the present root would refuse the new "
+                        "certificates; add the new root to their trust first, and then repeat "
+                        "this with --force");
     w->waits = w->commits = secrets_ensure_ca_wrapping_key(call, &e);
     if (w->waits || e != ERR_OK ||
         (e = crypt_key(call->node, true, w->ca->store, t->setup.private_key, &j->arena, &sealed)))

@@ -159,6 +159,7 @@ struct pki_setup {
     struct span name;                      /* of the new issuer */
     struct span *exported;                 /* if set, it gets the key that is made, in PKCS #8 */
     bool is_delegated; /* The caller need not be root, so no key that it knows is cross-signed. */
+    bool protects_clients; /* Refuses an issuer that the clients of a CA in use would not trust. */
 };
 /* Gives w->ca a new issuer, or a pending key, and saves it as *out. An issuer that it has becomes a
  * former one, and cross-signs the new one. If it cannot, w->detail has a warning. */

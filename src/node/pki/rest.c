@@ -190,6 +190,7 @@ static enum err read_setup(struct pki_call *c, struct pki_setup *s)
                                           .until_s = now_s + (ttl_s ? ttl_s : ROOT_TTL_S),
                                           .is_ca = true,
                                           .path_length = -1 },
+                             .protects_clients = !c->asked->forced,
                              .certificates = jdoc_get_text(body, "certificate"),
                              .private_key = jdoc_get_text(body, "key") };
     if (jdoc_get(body, "certificate") || jdoc_get(body, "key")) {

@@ -8,7 +8,7 @@ static const struct shape {
     int route;
     const char *method, *parameters, *fields;
 } shapes[] = {
-    { ROUTE_CA, "PUT", "",
+    { ROUTE_CA, "PUT", "force",
       "kind:s common_name:s key_type:s key_bits:i ttl_s:i certificate:s key:s replace:b" },
     { ROUTE_CA, "DELETE", "force", "" },
     { ROUTE_CA_GRANTS, "POST", "",

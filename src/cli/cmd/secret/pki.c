@@ -150,6 +150,9 @@ static const struct cli_option opt_key_file = {
 static const struct cli_option opt_replace = {
     "replace", OPTION_FLAG, .text = "make it the successor of the CA that has this name"
 };
+static const struct cli_option opt_replace_force = {
+    "force", OPTION_FLAG, .text = "go on although clients need the new root, which they have"
+};
 static const struct cli_option opt_remove_force = {
     "force", OPTION_FLAG, .text = "remove the CA even if it has certificates that are still valid"
 };
@@ -173,19 +176,21 @@ static const struct cli_option opt_max_ttl = {
 };
 
 #define NEW_KEY                                                                                    \
-    .method = "PUT", .path = "/v1/pki/$1", .print = print_new_key, .patient = true,                \
-    .body = "{kind, common_name, key_type, key_bits, ttl_s=--ttl}",                                \
-    .options = { &opt_kind, &opt_common_name, &opt_key_type, &opt_key_bits, &opt_root_ttl }
+    .method = "PUT", .print = print_new_key, .patient = true,                                      \
+    .body = "{kind, common_name, key_type, key_bits, ttl_s=--ttl}"
+#define KEY_OPTIONS &opt_kind, &opt_common_name, &opt_key_type, &opt_key_bits, &opt_root_ttl
 
 static const struct cli_verb pki_verbs[] = {
-    { "create NAME", VERB_WRITES, NEW_KEY, .text = "create a CA with a new key",
-      .would = "create CA $1" },
-    { "import NAME FILE", VERB_WRITES, .method = "PUT", .path = "/v1/pki/$1",
+    { "create NAME", VERB_WRITES, NEW_KEY, .path = "/v1/pki/$1",
+      .text = "create a CA with a new key", .options = { KEY_OPTIONS }, .would = "create CA $1" },
+    { "import NAME FILE", VERB_WRITES, .method = "PUT", .path = "/v1/pki/$1?force",
       .prepare = write_import, .print = print_ca,
       .text = "import a CA with --key-file, or else complete an intermediate. FILE has its "
               "certificate and those of its issuers up to the root, in PEM",
-      .options = { &opt_key_file, &opt_replace }, .would = "import the certificate of CA $1" },
-    { "replace NAME", VERB_WRITES, NEW_KEY, .prepare = add_replace,
+      .options = { &opt_key_file, &opt_replace, &opt_replace_force },
+      .would = "import the certificate of CA $1" },
+    { "replace NAME", VERB_WRITES, NEW_KEY, .path = "/v1/pki/$1?force", .prepare = add_replace,
+      .options = { KEY_OPTIONS, &opt_replace_force },
       .text = "give a CA a new key; its certificates stay valid, and confman run renews them",
       .would = "give CA $1 a new key" },
     { "list", VERB_READS, .method = "GET", .path = "/v1/pki", .print = print_cas,
