@@ -65,6 +65,15 @@ class WhoCan(VaultTest):
         self.assertEqual(users, {})
         return found
 
+    def test_a_vault_path_names_the_project_role_that_allows_it(self):
+        add_user(self.root, "sre")
+        for name in "one", "two":
+            self.root.put("projects/" + name, {})
+            self.root.post("projects/%s/members" % name, dict(user="sre", role="approver"))
+        answer = self.can("sre", "read", kind="vault", resource="two/data/dev/db")
+        self.assertEqual([answer[field] for field in ("allowed", "decided_by", "names")],
+                         [True, "role", ["approver@two"]])
+
     def test_a_policy_with_the_name_of_a_role(self):
         self.vault.get("shop/data/prod/db", token=self.audit)
         self.root.expect(403, "GET", "secrets/prod/db?namespace=shop", token=self.audit)

@@ -540,6 +540,15 @@ static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t
            vault_token_roles_allow_access_to_key(w, t, key, writes);
 }
 
+bool vault_role_allows_request(struct vault_work *w, struct span role)
+{
+    struct bearer_token t = w->caller.token;
+    t.within_user = t.within_user || !t.chosen;
+    t.chosen = true;
+    t.policies = role;
+    return roles_allow_route(w, &t, w->route->access, w->key, w->request.method);
+}
+
 bool vault_mount_is_visible(struct vault_work *w, const struct vault_mount *m)
 {
     const struct bearer_token *t = &w->caller.token;

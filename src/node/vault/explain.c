@@ -97,30 +97,32 @@ static bool find_route(struct vault_work *w, const struct can_i_query *q)
                      SPAN_ARG(q->verb), w->request.path);
 }
 
+static bool policy_has_rule(struct vault_work *w, struct span name, const struct policy_match *rule)
+{
+    struct bearer_token token = w->caller.token;
+    w->caller.token.chosen = true;
+    w->caller.token.policies = name;
+    const struct vault_match *match = vault_match_request_to_policies(w);
+    w->caller.token = token;
+    while (match->rule.literal != rule->literal && match->next)
+        match = match->next;
+    return match->rule.rules && span_equal(match->rule.pattern, rule->pattern) &&
+           (match->rule.capabilities == POLICY_DENY) == (rule->capabilities == POLICY_DENY);
+}
+
 /* Lists the names that explain a can-i result. If `rule` is given, they are the token's policies
  * that contain that rule. If it is NULL, they are the roles that would each allow the request on
  * their own. */
 static const char *find_names(struct vault_work *w, const struct policy_match *rule,
                               struct can_i_result *out)
 {
-    struct bearer_token token = w->caller.token;
-    json_t *all = vault_get_token_policies(w, &token);
+    json_t *all = vault_get_token_policies(w, &w->caller.token);
     struct span *names = ARENA_ARRAY(w->arena, struct span, json_array_size(all) + 1);
     for (size_t i = 0; i < json_array_size(all); i++) {
         struct span name = arena_copy(w->arena, span_text(vault_get_string_from_array(all, i)));
-        w->caller.token.chosen = true;
-        w->caller.token.policies = name;
-        const struct vault_match *match = vault_match_request_to_policies(w);
-        while (rule && match->rule.literal != rule->literal && match->next)
-            match = match->next;
-        struct policy_match m = match->rule;
-        bool denies = m.capabilities == POLICY_DENY;
-        if (rule ? m.rules && span_equal(m.pattern, rule->pattern) &&
-                       denies == (rule->capabilities == POLICY_DENY)
-                 : vault_caller_is_allowed_to_make_request(w, w->in) && !w->by_policy)
+        if (rule ? policy_has_rule(w, name, rule) : vault_role_allows_request(w, name))
             names[out->n_names++] = name;
     }
-    w->caller.token = token;
     out->names = names;
     return can_i_format_quoted_name_list(names, out->n_names, w->arena);
 }

@@ -303,6 +303,8 @@ bool vault_authorize(struct vault_work *w);
 bool vault_deny(struct vault_work *w, enum err e);
 /* True if the policies or roles of the caller's token allow the request. Does not fail it. */
 bool vault_caller_is_allowed_to_make_request(struct vault_work *w, json_t *given);
+/* True if this one of the caller's roles allows the request. Ignores all policies. */
+bool vault_role_allows_request(struct vault_work *w, struct span role);
 /* The rule that decides about a path. The first match of a list is that of the token's policies.
  * Each further one is the match that they would give together with one of its deleted policies, or
  * with the policy of one of its former roles. Policies allow a request only if every match allows
