@@ -51,13 +51,24 @@ struct crypto_options {
     bool flat;  /* ECDSA: r and s concatenated as in JWS, instead of DER */
     int salt;   /* PSS: salt length in bytes, or CRYPTO_SALT_... */
 };
-bool crypto_sign(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
-                 struct span data, struct buf *out);
-bool crypto_verify(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
-                   struct span data, struct span signature);
+/* A parsed key pair. Parsing costs several times as much as a signature, so a batch keeps one.
+ * It starts zeroed, and belongs to one thread. */
+struct crypto_pair {
+    const struct crypto_key_type *type;
+    struct span key;
+    struct evp_pkey_st *parsed; /* NULL if the key is invalid */
+};
+/* Makes p hold this key, unless it already does, and returns p. `key` must outlive its use. */
+struct crypto_pair *crypto_pair_load(struct crypto_pair *p, const struct crypto_key_type *t,
+                                     struct span key);
+void crypto_pair_close(struct crypto_pair *p);
+bool crypto_sign(const struct crypto_pair *p, const struct crypto_options *o, struct span data,
+                 struct buf *out);
+bool crypto_verify(const struct crypto_pair *p, const struct crypto_options *o, struct span data,
+                   struct span signature);
 /* Encrypts or decrypts with RSA-OAEP and SHA-256. */
-bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct span key,
-                                        bool encrypt, struct span in, struct buf *out);
+bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_pair *p, bool encrypt, struct span in,
+                                        struct buf *out);
 
 /* The next two functions convert between a private key and its components as decimal numbers: x, y,
  * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */

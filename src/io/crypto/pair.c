@@ -90,6 +90,22 @@ bool crypto_export_private_pem(const struct crypto_key_type *t, struct span key,
     return write_pem(load_key(t, key), true, out);
 }
 
+struct crypto_pair *crypto_pair_load(struct crypto_pair *p, const struct crypto_key_type *t,
+                                     struct span key)
+{
+    if (p->type != t || !crypto_equal(p->key, key)) {
+        crypto_pair_close(p);
+        *p = (struct crypto_pair){ t, key, load_key(t, key) };
+    }
+    return p;
+}
+
+void crypto_pair_close(struct crypto_pair *p)
+{
+    EVP_PKEY_free(p->parsed);
+    *p = (struct crypto_pair){ .parsed = NULL };
+}
+
 /* ---- signatures ---- */
 
 static bool set_padding(EVP_PKEY_CTX *ctx, const struct crypto_options *o)
@@ -117,14 +133,14 @@ static bool run_ed25519(EVP_PKEY *pkey, struct span data, bool signs, uint8_t *s
     return good;
 }
 
-static bool sign_or_verify(const struct crypto_key_type *t, struct span key,
-                           const struct crypto_options *o, struct span data, bool signs,
-                           uint8_t *sig, size_t *len)
+static bool sign_or_verify(const struct crypto_pair *p, const struct crypto_options *o,
+                           struct span data, bool signs, uint8_t *sig, size_t *len)
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
-    EVP_PKEY *pkey = load_key(t, key);
+    const struct crypto_key_type *t = p->type;
+    EVP_PKEY *pkey = p->parsed;
     if (!pkey || t->family == CRYPTO_ED25519)
-        return finish(pkey, NULL, pkey && run_ed25519(pkey, data, signs, sig, len));
+        return finish(NULL, NULL, pkey && run_ed25519(pkey, data, signs, sig, len));
     if (!o->prehashed) {
         CHECK(EVP_Q_digest(NULL, o->digest, NULL, data.data, data.len, digest, &data.len) == 1);
         data.data = digest;
@@ -135,25 +151,27 @@ static bool sign_or_verify(const struct crypto_key_type *t, struct span key,
                 (t->family != CRYPTO_RSA || set_padding(ctx, o)) &&
                 (signs ? EVP_PKEY_sign(ctx, sig, len, data.data, data.len)
                        : EVP_PKEY_verify(ctx, sig, *len, data.data, data.len)) == 1;
-    return finish(pkey, ctx, good);
+    return finish(NULL, ctx, good);
 }
 
-bool crypto_sign(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
-                 struct span data, struct buf *out)
+bool crypto_sign(const struct crypto_pair *p, const struct crypto_options *o, struct span data,
+                 struct buf *out)
 {
+    const struct crypto_key_type *t = p->type;
     uint8_t sig[OUTPUT_MAX], flat[2 * COORDINATE_MAX];
     size_t len = sizeof(sig);
     bool flattens = o->flat && t->family == CRYPTO_ECDSA;
-    if (!sign_or_verify(t, key, o, data, true, sig, &len) ||
+    if (!sign_or_verify(p, o, data, true, sig, &len) ||
         (flattens && !key_ec_flat(t->bytes, sig, len, flat)))
         return false;
     buf_span(out, flattens ? span_of(flat, 2 * t->bytes) : span_of(sig, len));
     return true;
 }
 
-bool crypto_verify(const struct crypto_key_type *t, struct span key, const struct crypto_options *o,
-                   struct span data, struct span signature)
+bool crypto_verify(const struct crypto_pair *p, const struct crypto_options *o, struct span data,
+                   struct span signature)
 {
+    const struct crypto_key_type *t = p->type;
     uint8_t copy[OUTPUT_MAX], *der = NULL;
     bool flat = o->flat && t->family == CRYPTO_ECDSA;
     size_t len = signature.len;
@@ -162,16 +180,15 @@ bool crypto_verify(const struct crypto_key_type *t, struct span key, const struc
     memcpy(copy, signature.data, len);
     if (flat)
         len = (size_t)key_ec_der(t->bytes, signature, &der);
-    bool good = (!flat || der) && sign_or_verify(t, key, o, data, false, flat ? der : copy, &len);
+    bool good = (!flat || der) && sign_or_verify(p, o, data, false, flat ? der : copy, &len);
     OPENSSL_free(der);
     return good;
 }
 
-bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct span key,
-                                        bool encrypt, struct span in, struct buf *out)
+bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_pair *p, bool encrypt, struct span in,
+                                        struct buf *out)
 {
-    EVP_PKEY *pkey = load_key(t, key);
-    EVP_PKEY_CTX *ctx = pkey ? EVP_PKEY_CTX_new(pkey, NULL) : NULL;
+    EVP_PKEY_CTX *ctx = p->parsed ? EVP_PKEY_CTX_new(p->parsed, NULL) : NULL;
     size_t len = OUTPUT_MAX;
     uint8_t *to = buf_room(out, len);
     in = in.len ? in : SPAN("");
@@ -181,7 +198,7 @@ bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct 
         EVP_PKEY_CTX_set_rsa_oaep_md(ctx, EVP_sha256()) == 1 &&
         (encrypt ? EVP_PKEY_encrypt : EVP_PKEY_decrypt)(ctx, to, &len, in.data, in.len) == 1;
     out->len += good ? len : 0;
-    return finish(pkey, ctx, good);
+    return finish(NULL, ctx, good);
 }
 
 /* ---- key components as decimal numbers ---- */

@@ -25,6 +25,13 @@ struct item {
     bool by_hmac;
 };
 
+/* The key version that the last item used. Most batches use one, so they decrypt it once. */
+struct opened_version {
+    const struct vault_key *key;
+    int64_t version;
+    struct vault_key_material material;
+};
+
 struct operation {
     enum vault_op op;
     const struct crypto_key_type *type;
@@ -32,6 +39,8 @@ struct operation {
     struct item *items;
     size_t n;
     struct vault_archived_versions kept; /* valid only while the items are prepared */
+    struct opened_version *opened;
+    struct crypto_pair pair; /* the key pair that the last item used */
 };
 
 static bool is_cipher(enum vault_op op)
@@ -41,12 +50,17 @@ static bool is_cipher(enum vault_op op)
 
 /* ---- computation ---- */
 
-static const char *encrypt_item(const struct operation *b, const struct key_use *u,
-                                struct span plain, struct buf *out)
+static const struct crypto_pair *pair_of(struct operation *b, const struct key_use *u)
+{
+    return crypto_pair_load(&b->pair, u->type, u->key);
+}
+
+static const char *encrypt_item(struct operation *b, const struct key_use *u, struct span plain,
+                                struct buf *out)
 {
     struct buf nonce;
     if (b->type->family == CRYPTO_RSA)
-        return crypto_rsa_oaep_encrypt_or_decrypt(b->type, u->key, true, plain, out)
+        return crypto_rsa_oaep_encrypt_or_decrypt(pair_of(b, u), true, plain, out)
                    ? NULL
                    : "message too long for RSA key size";
     buf_open(&nonce, out->alloc);
@@ -63,10 +77,11 @@ static const char *encrypt_item(const struct operation *b, const struct key_use 
     return NULL;
 }
 
-static const char *decrypt_with(const struct key_use *u, struct span ciphertext, struct buf *out)
+static const char *decrypt_with(struct operation *b, const struct key_use *u,
+                                struct span ciphertext, struct buf *out)
 {
     if (u->type->family == CRYPTO_RSA)
-        return crypto_rsa_oaep_encrypt_or_decrypt(u->type, u->key, false, ciphertext, out)
+        return crypto_rsa_oaep_encrypt_or_decrypt(pair_of(b, u), false, ciphertext, out)
                    ? NULL
                    : "failed to RSA decrypt the ciphertext";
     if (ciphertext.len < CRYPTO_NONCE)
@@ -78,16 +93,16 @@ static const char *decrypt_with(const struct key_use *u, struct span ciphertext,
                : "cipher: message authentication failed";
 }
 
-static const char *decrypt_item(const struct item *it, struct buf *out)
+static const char *decrypt_item(struct operation *b, const struct item *it, struct buf *out)
 {
-    const char *error = decrypt_with(&it->reads, it->proof, out);
+    const char *error = decrypt_with(b, &it->reads, it->proof, out);
     for (const struct key_use *u = it->reads.next; u && error; u = u->next)
-        if (!decrypt_with(u, it->proof, out))
+        if (!decrypt_with(b, u, it->proof, out))
             error = NULL;
     return error;
 }
 
-static bool verify_item(const struct operation *b, const struct item *it, struct buf *scratch)
+static bool verify_item(struct operation *b, const struct item *it, struct buf *scratch)
 {
     bool valid = false;
     for (const struct key_use *u = &it->reads; u && !valid; u = u->next) {
@@ -95,23 +110,23 @@ static bool verify_item(const struct operation *b, const struct item *it, struct
         if (it->by_hmac)
             crypto_hmac(b->options.digest, u->key, it->input, scratch);
         valid = it->by_hmac ? crypto_equal(buf_all(scratch), it->proof)
-                            : crypto_verify(u->type, u->key, &b->options, it->input, it->proof);
+                            : crypto_verify(pair_of(b, u), &b->options, it->input, it->proof);
     }
     return valid;
 }
 
-static const char *compute_item(const struct operation *b, const struct item *it,
-                                struct buf *scratch, struct buf *out)
+static const char *compute_item(struct operation *b, const struct item *it, struct buf *scratch,
+                                struct buf *out)
 {
     const char *error = NULL;
     if (b->op == VAULT_TRANSIT_DECRYPT)
-        return decrypt_item(it, out);
-    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(it, scratch)))
+        return decrypt_item(b, it, out);
+    if (b->op == VAULT_TRANSIT_REWRAP && (error = decrypt_item(b, it, scratch)))
         return error;
     if (is_cipher(b->op))
         return encrypt_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
     if (b->op == VAULT_TRANSIT_SIGN)
-        return crypto_sign(b->type, it->writes.key, &b->options, it->input, out)
+        return crypto_sign(pair_of(b, &it->writes), &b->options, it->input, out)
                    ? NULL
                    : "the input or the salt length does not fit the hash algorithm and the key";
     if (b->op == VAULT_TRANSIT_HMAC)
@@ -134,6 +149,7 @@ static void compute(void *arguments, struct buf *out)
         it->error = it->error ? it->error : compute_item(b, it, &scratch, &one);
         buf_sized(out, buf_all(&one));
     }
+    crypto_pair_close(&b->pair);
     buf_close(&one);
     buf_close(&scratch);
 }
@@ -178,12 +194,24 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
     u->associated = arena_copy(w->arena, u->associated);
 }
 
-static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
-                               bool by_hmac, struct key_use *u)
+static const char *open_version(struct vault_work *w, const struct vault_key *k, int64_t version,
+                                struct opened_version *o)
 {
-    struct vault_key_material m;
+    if (o->key == k && o->version == version)
+        return NULL;
+    const char *why = vault_key_decrypt_material(w, k, version, &o->material);
+    o->key = why ? NULL : k;
+    o->version = version;
+    return why;
+}
+
+static const char *prepare_use(struct vault_work *w, const struct vault_key *k,
+                               const struct operation *b, json_t *in, bool by_hmac,
+                               struct key_use *u)
+{
     struct span context;
-    const char *why = vault_key_decrypt_material(w, k, u->version, &m);
+    const char *why = open_version(w, k, u->version, b->opened);
+    struct vault_key_material m = b->opened->material;
     if (why || (why = vault_decode_base64(w, jsonr_get_string(in, "context"), &context)) ||
         (why = vault_decode_base64(w, jsonr_get_string(in, "associated_data"), &u->associated)))
         return why;
@@ -222,7 +250,7 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
     int64_t version = it->reads.version;
     bool sealed = false;
     const char *why = check_supported(w, b, k->type, in, it->by_hmac);
-    why = why ? why : prepare_use(w, k, in, it->by_hmac, &it->reads);
+    why = why ? why : prepare_use(w, k, b, in, it->by_hmac, &it->reads);
     for (size_t i = 0; i < b->kept.n; i++) {
         const struct vault_key *kept = &b->kept.items[i];
         struct key_use u = { .version = version };
@@ -230,7 +258,7 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
             continue;
         enum err e = vault_key_check_version_is_available(w, kept, version);
         sealed = sealed || e == ERR_SEALED;
-        if (e != ERR_OK || prepare_use(w, kept, in, it->by_hmac, &u))
+        if (e != ERR_OK || prepare_use(w, kept, b, in, it->by_hmac, &u))
             continue;
         if (why) {
             it->reads = u;
@@ -334,7 +362,7 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     if (version && version < vault_key_min_encryption_version(k))
         return "requested version for encryption is less than the minimum encryption key version";
     it->writes.version = version ? version : k->latest;
-    return prepare_use(w, k, in, it->by_hmac, &it->writes);
+    return prepare_use(w, k, b, in, it->by_hmac, &it->writes);
 }
 
 /* ---- requests ---- */
@@ -554,6 +582,7 @@ bool vault_handle_transit_request(struct vault_work *w)
         return false;
     b->op = w->route->op;
     b->type = k.type;
+    b->opened = ARENA_NEW(w->arena, struct opened_version);
     b->kept = vault_key_load_archived_versions(w, &k);
     b->n = json_array_size(items);
     if (b->kept.n && names_a_version(items))
