@@ -9,13 +9,13 @@ the nearest way to do the same work, at the usual size. CONFMAN_BIN and VAULT_BI
 import argparse
 import contextlib
 import functools
-import glob
 import os
 import resource
 import shutil
 import statistics
 import subprocess
 
+from lib.cpu import cpu_ms
 from lib.http_client import b64
 from lib.node import Node
 from lib.pipelined import pipelined
@@ -24,19 +24,6 @@ from lib.vault_servers import VAULT, Vault
 
 PROJECTS, MEMBERS, RESOLVED, PROMOTED, RECORDS = 30, 20, 200, 5000, 10000
 RATIO_MAX, ETCD_TXN_MAX = 12, 128
-
-
-def cpu_ms(server, work):
-    """Returns the CPU time that all threads of the server use during work()."""
-    def used_ns():
-        total = 0
-        for path in glob.glob("/proc/%d/task/*/schedstat" % server.process.pid):
-            with open(path, encoding="ascii") as f:
-                total += int(f.read().split()[0])
-        return total
-    before = used_ns()
-    work()
-    return (used_ns() - before) / 1e6
 
 
 def send(node, requests):

@@ -10,8 +10,7 @@ import json
 import statistics
 import subprocess
 
-from projects import cpu_ms
-
+from lib.cpu import cpu_ms
 from lib.http_client import Http, b64
 from lib.vault_servers import Confman, Vault
 
@@ -24,20 +23,32 @@ def in_turns(*works):
     return [statistics.median(column) for column in zip(*rounds)]
 
 
+def keep_connection(port, server):
+    """Returns a function that sends a request over one connection, and returns the answer."""
+    connection = Http(port, server.cert).connect()
+
+    def ask(method, path, **body):
+        connection.request(method, "/v1/" + path, json.dumps(body) if body else None,
+                           {"Authorization": "Bearer " + server.token,
+                            "Content-Type": "application/json"})
+        answer = connection.getresponse()
+        assert answer.status < 300, answer.read()
+        return json.load(answer)
+    return ask
+
+
 def batches(server, kind):
     """Returns the works that sign and verify five batches with a new key."""
     server.write("transit/keys/" + kind, type=kind)
     items = [dict(input=b64("message %d" % i)) for i in range(BATCH)]
     results = server.write("transit/sign/" + kind, batch_input=items)["batch_results"]
     signed = [dict(item, signature=r["signature"]) for item, r in zip(items, results)]
-
-    connection = Http(server.port, server.cert).connect()
+    ask = keep_connection(server.port, server)
 
     def run(verb, batch):
         for _ in range(5):
-            connection.request("PUT", "/v1/transit/%s/%s" % (verb, kind),
-                               json.dumps(dict(batch_input=batch)), {"X-Vault-Token": server.token})
-            got = json.load(connection.getresponse())["data"]["batch_results"]
+            answer = ask("PUT", "transit/%s/%s" % (verb, kind), batch_input=batch)
+            got = answer["data"]["batch_results"]
             assert all(r.get("signature") or r["valid"] for r in got), got
     return dict(sign=(server, lambda: run("sign", items)),
                 verify=(server, lambda: run("verify", signed)))
@@ -63,13 +74,14 @@ def transit(ours, theirs):
 
 
 def who_can(ours):
-    ours.native("PUT", "users/sre", roles=[])
+    send = keep_connection(ours.node.port, ours)
+    send("PUT", "users/sre", roles=[])
     for i in range(PROJECTS):
-        ours.native("PUT", "projects/p%d" % i, review=["prod"])
-        ours.native("POST", "projects/p%d/members" % i, user="sre", role="approver")
+        send("PUT", "projects/p%d" % i, review=["prod"])
+        send("POST", "projects/p%d/members" % i, user="sre", role="approver")
 
     def ask(query):
-        return ours, lambda: ours.native("GET", "who-can?" + query)
+        return ours, lambda: send("GET", "who-can?" + query)
     path, secret = in_turns(ask("verb=read&kind=vault&resource=p1/data/dev/db"),
                             ask("verb=reveal&kind=secret&namespace=p1&resource=dev/db"))
     print("| who-can on a Vault path beside a secret, user of %d projects | %.2f (%.1f / %.1f ms) "
