@@ -9,8 +9,8 @@ from lib.sdk_scenarios import Application, scenario
 
 SIZE = 300      # The configs alone have more than BYTES_MAX, and so have the flags.
 BYTES_MAX = 20_000
-SENDS_DIGEST: set[str] = set()
-RESUMES_SESSIONS: set[str] = set()
+SENDS_DIGEST = {"python", "node"}
+RESUMES_SESSIONS = {"python", "node"}
 
 
 @scenario
