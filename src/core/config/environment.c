@@ -189,7 +189,8 @@ struct environment_names environment_list_heirs(const struct kv *kv, struct span
     struct environment_names all = { ARENA_ARRAY(arena, struct span, found.n + 1), found.n };
     for (size_t i = 0; i < found.n; i++)
         all.items[i] = span_from(kv_key(found.items[i]), range.key.len);
-    struct project_names readers = share_list_readers(kv, name, arena);
+    struct project_names readers =
+        share_list_readers(shares_given(kv, project_name_of(name), arena), name, arena);
     for (size_t i = 0; i < readers.n; i++)
         all = environment_add_own(kv, all, readers.items[i], arena);
     return environment_add_own(kv, all, project_name_of(name), arena);

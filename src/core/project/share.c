@@ -119,11 +119,10 @@ struct shares shares_received(const struct kv *kv, struct span reader, struct ar
     }
 }
 
-struct project_names share_list_readers(const struct kv *kv, struct span stored_name,
+struct project_names share_list_readers(struct shares all, struct span stored_name,
                                         struct arena *arena)
 {
-    struct shares all = shares_given(kv, project_name_of(stored_name), arena);
-    struct span *names = ARENA_ARRAY(arena, struct span, all.n + 1);
+    struct span *names = arena_alloc(arena, (all.n + 1) * sizeof(*names));
     struct span segment = stored_name;
     bool may_be_segment = segment_strip_suffix(&segment);
     size_t n = 0;

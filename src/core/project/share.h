@@ -47,8 +47,9 @@ bool share_is_live(const struct kv *kv, struct share s, struct arena *arena);
 struct shares shares_given(const struct kv *kv, struct span owner, struct arena *arena);
 struct shares shares_received(const struct kv *kv, struct span reader, struct arena *arena);
 
-/* Returns the projects that can refer to the config or segment whose key ends with this name. */
-struct project_names share_list_readers(const struct kv *kv, struct span stored_name,
+/* Returns the projects that can refer to the config or segment whose key ends with this name. `all`
+ * has the shares that its project gives. */
+struct project_names share_list_readers(struct shares all, struct span stored_name,
                                         struct arena *arena);
 /* Returns the environments in which the reader gets the owner's objects of this kind: those that
  * both list. A secret skips those that only the owner reviews, where the reader's developers could

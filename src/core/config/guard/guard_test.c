@@ -125,3 +125,30 @@ TEST(guard_approval_is_checked_with_one_impact_analysis)
     kv_close(kv);
     arena_close(&arena);
 }
+
+static void count_share_reads(void *context, struct span key, struct span range_end)
+{
+    (void)range_end;
+    *(int *)context += span_starts(key, keys_prefix(KEYS_SHARE));
+}
+
+TEST(guard_analysis_lists_the_shares_of_a_project_once)
+{
+    struct change_set c = { .n = 0 };
+    struct alloc heap;
+    struct arena arena;
+    int reads = 0;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    struct kv *kv = kv_open(&heap);
+    for (int i = 0; i < 100; i++) {
+        struct span name = arena_format_span(&arena, "%s/k%d", i < 50 ? "mall" : "shop", i);
+        *change_set_add_item(&c, &arena) =
+            (struct change){ .key = config_build_store_key(&arena, SPAN("e"), name),
+                             .value = SPAN("1") };
+    }
+    kv_observe(kv, count_share_reads, &reads);
+    EXPECT(impact_compute_for_change_set(&c, kv, &arena)->n == c.n && reads == 2);
+    kv_close(kv);
+    arena_close(&arena);
+}

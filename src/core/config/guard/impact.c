@@ -594,19 +594,28 @@ static void load_environments_of(struct impact *m, struct span project)
     m->has_records |= own.n > 0;
 }
 
+/* What was loaded for the previous key, which the next one probably needs too. */
+struct loaded {
+    struct span project;
+    struct shares given;
+    struct arena arena;
+};
+
 /* Loads the own environments of the project that owns a written key, and of those with which it is
- * shared. *last is the project of the previous key. */
-static void load_own_environments(struct impact *m, struct span key, struct span *last)
+ * shared. */
+static void load_own_environments(struct impact *m, struct span key, struct loaded *last)
 {
     enum reference_kind kind;
     struct span environment, name;
     if (!link_parse_store_key(key, &kind, &environment, &name))
         return;
-    if (!span_equal(project_name_of(name), *last)) {
-        *last = project_name_of(name);
-        load_environments_of(m, *last);
+    if (!span_equal(project_name_of(name), last->project)) {
+        arena_reset(&last->arena);
+        last->project = project_name_of(name);
+        last->given = shares_given(m->kv, last->project, &last->arena);
+        load_environments_of(m, last->project);
     }
-    struct project_names readers = share_list_readers(m->kv, name, &m->scratch);
+    struct project_names readers = share_list_readers(last->given, name, &m->scratch);
     for (size_t i = 0; i < readers.n; i++)
         load_environments_of(m, readers.items[i]);
     struct environment_names own = links_list_own_readers(m->world->links, name, &m->scratch);
@@ -623,14 +632,16 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
     map_open(&m->environments_by_name, m->arena->alloc);
     arena_open(&m->scratch, m->arena->alloc);
     load_environments(m);
-    struct span project = SPAN_NONE;
+    struct loaded last = { .project = SPAN_NONE };
+    arena_open(&last.arena, m->arena->alloc);
     /* Also load the environments that the transaction itself creates. */
     for (size_t i = first_op; i < end_op; i++) {
         struct span key = written_key(&m->txn->success[i]), records = keys_prefix(KEYS_ENV);
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
-        load_own_environments(m, key, &project);
+        load_own_environments(m, key, &last);
     }
+    arena_close(&last.arena);
     impact_add_spring_views(m);
     for (size_t i = first_op; i < end_op && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
