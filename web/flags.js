@@ -182,15 +182,17 @@ async function listFlags(query) {
 
 // By flag, over all environments: evaluations an hour, the last one, and whether it is unused.
 // A flag is marked unused only if the user can read it in every environment.
-async function readUsage(names, prefix) {
+async function readUsage(names, known, prefix) {
   const all = new Map();
   for (const environment of names) {
-    const listed = await listFlags({ environment, prefix, usage: true });
-    const idle = await listFlags({ environment, prefix, unused_for: UNUSED_FOR });
+    // An environment's counts include those of the environments that inherit the flag.
+    const own = names.includes(known.find((x) => x.name === environment)?.parent);
+    const query = { environment, prefix, ...(own && { own }) };
+    const listed = await listFlags({ ...query, usage: true });
+    const idle = listed.length ? await listFlags({ ...query, unused_for: UNUSED_FOR }) : [];
     const idleNames = new Set(idle.map((x) => x.name));
     for (const { name, from, usage = {} } of listed) {
       const { hours = [], last = "", quiet = "", unused = true } = all.get(name) || {};
-      // An environment's counts include those of the environments that inherit the flag.
       const more = names.includes(from) ? undefined : usage.hours;
       all.set(name, {
         hours: more?.map((n, i) => n + (hours[i] || 0)) || hours,
@@ -433,7 +435,7 @@ export async function flags(view) {
   list.choose(view.get("row"));
   grid.start();
   view.every(USAGE_MS, async () => {
-    usage = await readUsage(names, prefix).catch(() => new Map());
+    usage = await readUsage(names, known, prefix).catch(() => new Map());
     grid.draw();
   });
   if (view.get("do")) (view.set({ do: "" }), make());

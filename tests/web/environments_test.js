@@ -77,6 +77,15 @@ module.exports = {
     await becomes(() => listed(page), ["perf"]);
   }),
 
+  project_environments_do_not_multiply_the_flags: as("developer", async (page) => {
+    const flag = "flags/checkout.only-here?environment=checkout.perf";
+    await ask(page, "PUT", flag, { percentage: 0 });
+    const counted = page.waitForResponse(/flags\?environment=checkout\.perf.*usage=true/);
+    await page.visit("#/flags?project=checkout");
+    const names = (await (await counted).json()).flags.map((x) => x.name);
+    assert.deepStrictEqual(names, ["checkout.only-here"]);
+  }),
+
   project_environments_of_an_approver: as("approver", async (page) => {
     await page.hit("Add environment");
     await page.choose("Kind", "Personal");
