@@ -96,6 +96,9 @@ const struct kv_version *event_oldest_write(const struct kv *kv, struct span key
 /* If the key is that of one object, such as a config, sets *out to the outline of its creation: the
  * kind and the names. It reads nothing. */
 bool event_subject_of_key(struct span key, struct event *out);
+/* Returns the record from which a write of one of a draft's keys gets its events, or NULL. */
+const struct kv_version *event_draft_record(const struct kv *kv, const struct kv_version *write,
+                                            struct arena *arena);
 /* True if the write's events need a large draft to be parsed. */
 bool event_is_costly(const struct kv *kv, const struct kv_version *write, struct arena *arena);
 /* Returns the draft whose state this key holds, or 0. */

@@ -111,11 +111,17 @@ static const struct kv_version *draft_part_at(const struct kv *kv, int64_t id, c
     return v && !v->tombstone ? v : NULL;
 }
 
-bool event_is_costly(const struct kv *kv, const struct kv_version *write, struct arena *arena)
+const struct kv_version *event_draft_record(const struct kv *kv, const struct kv_version *write,
+                                            struct arena *arena)
 {
     struct span suffix;
     int64_t id = draft_of_key(kv_key(write), &suffix);
-    const struct kv_version *record = id ? draft_part_at(kv, id, "", write, arena) : NULL;
+    return id ? draft_part_at(kv, id, "", write, arena) : NULL;
+}
+
+bool event_is_costly(const struct kv *kv, const struct kv_version *write, struct arena *arena)
+{
+    const struct kv_version *record = event_draft_record(kv, write, arena);
     return record && record->value_size > COSTLY_BYTES;
 }
 

@@ -4,6 +4,7 @@
 #include "base/number.h"
 #include "base/vec.h"
 #include "core/arrival/arrival.h"
+#include "core/config/change/draft_outline.h"
 #include "core/keys/keys.h"
 #include "core/project/project.h"
 
@@ -25,6 +26,7 @@ struct block {
 struct timeline_index {
     struct alloc *alloc;
     struct arena scratch;
+    struct draft_outlines *outlines;
     VEC(struct block *) blocks;
     size_t n;
     size_t row;             /* the prefix that the scan is in; KEYS_COUNT once it is complete */
@@ -41,6 +43,7 @@ struct timeline_index *timeline_index_open(struct alloc *alloc)
     x->alloc = alloc;
     arena_open(&x->scratch, alloc);
     buf_open(&x->scanned, alloc);
+    x->outlines = draft_outlines_open(alloc);
     return x;
 }
 
@@ -50,6 +53,7 @@ void timeline_index_reset(struct timeline_index *x)
         mem_free(x->alloc, x->blocks.items[i], sizeof(struct block));
     VEC_CLOSE(&x->blocks, x->alloc);
     buf_reset(&x->scanned);
+    draft_outlines_clear(x->outlines);
     x->n = x->row = x->unswept = 0;
     x->next.revision = 0;
 }
@@ -59,12 +63,18 @@ void timeline_index_close(struct timeline_index *x)
     timeline_index_reset(x);
     arena_close(&x->scratch);
     buf_close(&x->scanned);
+    draft_outlines_close(x->outlines);
     mem_free(x->alloc, x, sizeof(*x));
 }
 
 size_t timeline_index_count(const struct timeline_index *x)
 {
     return x->n;
+}
+
+struct draft_outlines *timeline_index_outlines(const struct timeline_index *x)
+{
+    return x->outlines;
 }
 
 /* ---- the order ---- */

@@ -51,6 +51,8 @@ bool timeline_index_step(struct timeline_index *x, const struct kv *kv);
 /* True if the index has all writes up to this revision. */
 bool timeline_index_has(const struct timeline_index *x, int64_t revision);
 size_t timeline_index_count(const struct timeline_index *x);
+/* The index has no tags for large drafts. Their outlines serve in their place. */
+struct draft_outlines *timeline_index_outlines(const struct timeline_index *x);
 
 /* Returns a place from which timeline_index_list finds everything before this time and revision. */
 static inline struct index_entry timeline_index_place(int64_t at_ms, int64_t revision)

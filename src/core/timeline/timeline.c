@@ -2,6 +2,7 @@
 #include "core/timeline/timeline.h"
 #include "base/format.h"
 #include "base/text.h"
+#include "core/config/change/draft_outline.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/origin.h"
 #include "core/keys/keys.h"
@@ -255,13 +256,32 @@ static bool is_by(const struct look *x, const struct index_entry *entry, const s
             span_equal(origin_author(find_origin(x, entry, v), x->kv, x->arena), q->by));
 }
 
+/* An event of a draft covers whole parts, and is shown only to a reader of all its keys. So one key
+ * of each part can rule out all of the draft's events. */
+static bool may_show_draft(const struct look *x, const struct draft_outline *outline)
+{
+    struct span project = x->t->gets_shares ? SPAN_NONE : x->t->query->project;
+    for (size_t i = 0; outline && i < outline->n_parts; i++) {
+        struct event object, e = { .is_of_set = true, .keys = { &outline->parts[i].first, 1 } };
+        if (!event_subject_of_key(e.keys.items[0], &object) ||
+            ((!project.len || span_equal(object.project, project)) &&
+             event_show(&e, x->reader, x->arena)))
+            return true;
+    }
+    return !outline;
+}
+
 /* Most writes that a query leaves out can be told by their keys alone. */
 static bool may_be_shown(const struct look *x, const struct index_entry *entry,
-                         const struct kv_version *v)
+                         const struct kv_version *v, bool *has_parsed)
 {
     struct event e;
-    if (!event_subject_of_key(kv_key(v), &e))
-        return true;
+    if (!event_subject_of_key(kv_key(v), &e)) {
+        const struct kv_version *record = event_draft_record(x->kv, v, x->arena);
+        return !record || (is_by(x, entry, v, kv_author(x->kv, v)) &&
+                           may_show_draft(x, draft_outline_of(timeline_index_outlines(x->index),
+                                                              record, x->arena, has_parsed)));
+    }
     e.keys = (struct event_keys){ &e.key, 1 };
     (void)adopt_if_shared(x, &e);
     return is_by(x, entry, v, kv_author(x->kv, v)) && matches_single(x->t->query, &e) &&
@@ -287,12 +307,14 @@ static bool add_write(const struct look *x, const struct index_entry *entry)
     const struct timeline_query *q = x->t->query;
     struct timeline_position place = { entry->at_ms, entry->revision, 0 };
     const struct kv_version *v = is_wanted(x->t, place) ? timeline_index_write(x->kv, entry) : NULL;
-    if (!v || (q->late && kv_updated_ms(v) >= place.at_ms) || !may_be_shown(x, entry, v))
-        return false;
+    bool has_parsed = false;
+    if (!v || (q->late && kv_updated_ms(v) >= place.at_ms) ||
+        !may_be_shown(x, entry, v, &has_parsed))
+        return has_parsed;
     /* An item that lists a draft's changes names the draft as their origin. */
     struct timeline_item *item = find_item(x->t, place);
     if (item && item->draft && item->draft == event_draft_of_state_key(kv_key(v)))
-        return false;
+        return has_parsed;
     struct events all = events_of_past_write(x->kv, v, x->arena);
     for (size_t i = 0; i < all.n; i++) {
         struct event *e = &all.items[i];
@@ -309,7 +331,7 @@ static bool add_write(const struct look *x, const struct index_entry *entry)
             item->draft = x->t->origin.draft;
         break; /* Another event would be the same one for another project. */
     }
-    return all.n && event_is_costly(x->kv, v, x->arena);
+    return has_parsed || (all.n && event_is_costly(x->kv, v, x->arena));
 }
 
 static void add_log_entries(const struct look *x, const struct index_entry *entry)

@@ -1,7 +1,9 @@
 /* Tests the order, filters and index of the timeline. */
 #include "core/timeline/timeline.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "base/test.h"
+#include "base/text.h"
 #include "core/keys/keys.h"
 #include "core/secret/secret.h"
 #include "core/txn/txn.h"
@@ -245,6 +247,83 @@ TEST(timeline_index_stays_compact)
         timeline_index_close(index);
         EXPECT(bench_close(&b));
     }
+}
+
+/* Writes a draft of 200 changes, most of which are of one project and environment. */
+static void write_large_draft(struct line_bench *b, int id, uint64_t seed)
+{
+    static const char *const names[] = { "shop/", "mall/", "mall.", "x" };
+    static const char *const kinds[] = { "config", "flag" }, *const places[] = { "dev", "prod" };
+    struct buf text;
+    buf_open(&text, &b->heap);
+    buf_text(&text, "{\"environment\":\"dev\",\"changes\":[");
+    for (int i = 0; i < 200; i++) {
+        uint64_t odd = hash_bytes(span_of(&i, sizeof(i)), seed), r = odd % 131 ? seed : odd >> 8;
+        const char *name = names[r / 4 % 4];
+        buf_format(&text,
+                   "%s{\"op\":\"delete\",\"kind\":\"%s\",\"environment\":\"%s\","
+                   "\"key\":\"%s%d\"}%20s",
+                   i ? "," : "", kinds[!strchr(name, '/') && r % 2], places[r / 2 % 2], name, i,
+                   "");
+    }
+    for (int i = 0; i < 200; i++)
+        buf_text(&text, i ? ",0" : "],\"base\":[0");
+    buf_text(&text, "]}");
+    write(b, 1000 + id, arena_format(&b->arena, "confman/draft/%016d", id), buf_all(&text));
+    buf_close(&text);
+}
+
+/* Returns how many drafts have an event that the reader may see. */
+static size_t count_shown_drafts(struct line_bench *b, int n, const char *hidden)
+{
+    const struct event_reader reader = { may, is_no_member, hidden };
+    size_t shown = 0;
+    for (int id = 1; id <= n; id++) {
+        struct span key = arena_format_span(&b->arena, "confman/draft/%016d", id);
+        struct events all = events_of_past_write(b->kv, kv_get(b->kv, key, 0), &b->arena);
+        while (all.n && !event_show(&all.items[all.n - 1], &reader, &b->arena))
+            all.n--;
+        shown += all.n > 0;
+    }
+    return shown;
+}
+
+TEST(timeline_shows_large_drafts_as_their_whole_records_do)
+{
+    static const char *const hidden[] = { "confman/config/",           "confman/config/dev/",
+                                          "confman/config/prod/mall",  "confman/flag/",
+                                          "confman/config/dev/shop/0", "confman/config/dev/x7" };
+    enum { DRAFTS = 40 };
+    struct line_bench b;
+    bench_open(&b);
+    for (int round = 0; round < 2; round++) { /* The second one replaces each draft. */
+        struct timeline_query ask = { .until_ms = INT64_MAX };
+        for (int id = 1; id <= DRAFTS; id++)
+            write_large_draft(&b, id, (uint64_t)(id + 47 * round));
+        EXPECT(kv_compact(b.kv, kv_revision(b.kv)) == ERR_OK);
+        for (size_t i = 0; i < sizeof(hidden) / sizeof(*hidden); i++) {
+            size_t items = 0;
+            for (struct span all = run_query(&b, &ask, hidden[i]); all.len; span_cut(&all, ';'))
+                items++;
+            EXPECT(items && items == count_shown_drafts(&b, DRAFTS, hidden[i]));
+        }
+    }
+    EXPECT(bench_close(&b));
+}
+
+/* A step ends with each large draft that it parses. */
+TEST(timeline_parses_a_hidden_draft_at_most_once)
+{
+    struct line_bench b;
+    struct timeline_query ask = { .until_ms = INT64_MAX, .has_by = true, .by = SPAN("bob") };
+    bench_open(&b);
+    for (int id = 1; id <= 12; id++)
+        write_large_draft(&b, id, (uint64_t)id);
+    EXPECT(!run_query(&b, &ask, NULL).len && b.steps == 1);
+    ask.has_by = false;
+    EXPECT(!run_query(&b, &ask, "confman/").len && b.steps > 12);
+    EXPECT(!run_query(&b, &ask, "confman/").len && b.steps == 1);
+    EXPECT(bench_close(&b));
 }
 
 /* Returns how many of the two records were new, or -1 if the write has failed. */

@@ -48,3 +48,6 @@ void large_close(struct large *x);
  * that hold such a body. The address `user` identifies the request until it returns the thread. */
 struct worker *large_borrow_worker(struct node *n, const struct span *user);
 void large_return_worker(struct node *n, const struct span *user);
+
+/* timeline.c keeps them, and lists of drafts use them too. */
+struct draft_outlines *timeline_draft_outlines(const struct node *n);

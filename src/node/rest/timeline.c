@@ -123,6 +123,11 @@ void timeline_handle_rest(struct call *call)
     call_submit(call, &x->request);
 }
 
+struct draft_outlines *timeline_draft_outlines(const struct node *n)
+{
+    return timeline_index_outlines(n->state.looks->index);
+}
+
 static bool step(struct node *n)
 {
     struct looks *all = n->state.looks;

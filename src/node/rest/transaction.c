@@ -144,6 +144,7 @@ static void list_drafts(struct call_request *request)
     struct call *call = request->call;
     struct transaction *t = request->context;
     struct http_answer a;
+    t->listing.outlines = timeline_draft_outlines(call->node);
     if (rest_list_drafts_step(call->rest, &t->listing, call->node->machine.kv, &call->arena, &a))
         call_answer_http(call, &a);
     else

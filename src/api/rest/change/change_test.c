@@ -1,6 +1,8 @@
 /* Several keys at once, with a machine behind the door: what curl shows is in tests/config. */
 #include "api/rest/drive.h"
+#include "base/format.h"
 #include "base/test.h"
+#include "core/config/change/draft_outline.h"
 
 static int ask(struct drive *d, const char *method, const char *target, const char *body)
 {
@@ -169,6 +171,86 @@ TEST(change_lists_drafts_in_steps_and_responds_from_the_last_state)
     for (int step = 0; step < 3; step++)
         EXPECT(rest_list_drafts_step(&call, &listing, d.m.kv, &arena, &d.answer) == (step == 2));
     EXPECT(told(&d, "\"id\":2,") && told(&d, "\"id\":6,"));
+    arena_close(&arena);
+    EXPECT(drive_close(&d));
+}
+
+struct counting_reader {
+    struct span denied;
+    size_t checks;
+};
+
+static enum err deny_one_key(void *context, struct request *r)
+{
+    struct counting_reader *x = context;
+    for (size_t i = 0; i < (r->type == REQUEST_TXN ? r->txn.n_success : 1); i++, x->checks++) {
+        const struct kv_range *asked =
+            r->type == REQUEST_TXN ? &r->txn.success[i].range : &r->range;
+        if (span_equal(asked->key, x->denied) || (span_compare(asked->key, x->denied) < 0 &&
+                                                  span_compare(x->denied, asked->range_end) < 0))
+            return ERR_PERMISSION_DENIED;
+    }
+    return ERR_OK;
+}
+
+/* Stores a draft of 200 configs with even numbers. The hundredth is of the project mall in prod. */
+static void put_large_draft(struct drive *d, const char *title, struct arena *arena)
+{
+    const struct kv_change *changes;
+    struct kv_put_result was;
+    struct buf text;
+    size_t n;
+    buf_open(&text, arena->alloc);
+    buf_format(&text, "{\"title\":\"%s\",\"environment\":\"dev\",\"changes\":[", title);
+    for (int i = 0; i < 200; i++)
+        buf_format(&text, "%s{\"value\":1,%s/%03d\"}", i ? "," : "",
+                   i == 100 ? "\"environment\":\"prod\",\"key\":\"mall" : "\"key\":\"shop",
+                   (i * 77 + 50) % 200 * 2);
+    for (int i = 0; i < 200; i++)
+        buf_text(&text, i ? ",0" : "],\"base\":[0");
+    buf_text(&text, "]}");
+    struct kv_put put = { .key = draft_key(arena, 7, ""), .value = arena_take(arena, &text) };
+    kv_begin(d->m.kv, 1000, SPAN("ann"));
+    EXPECT(kv_put(d->m.kv, &put, &was) == ERR_OK);
+    kv_end(d->m.kv, &changes, &n);
+}
+
+static struct span list_drafts(struct drive *d, struct rest_call *call,
+                               struct draft_outlines *outlines, struct arena *arena)
+{
+    struct draft_listing listing = { .outlines = outlines };
+    while (!rest_list_drafts_step(call, &listing, d->m.kv, arena, &d->answer))
+        ;
+    return d->answer.body;
+}
+
+TEST(change_lists_a_large_draft_from_its_outline_as_from_its_record)
+{
+    static const char *const filters[][2] = { { "", "" },     { "prod", "" }, { "qa", "" },
+                                              { "", "mall" }, { "", "zoo" },  { "dev", "shop" } };
+    struct counting_reader x = { .denied = SPAN("none") };
+    struct config_callbacks reader = { .permits = deny_one_key, .context = &x };
+    struct draft_request request = { .verb = DRAFT_LIST, .limit = 10 };
+    struct rest_call call = { .world = &reader,
+                              .change = &(struct change_set){ .draft = &request } };
+    struct drive d;
+    struct arena arena;
+    drive_open(&d);
+    arena_open(&arena, &d.heap);
+    struct draft_outlines *outlines = draft_outlines_open(&d.heap);
+    put_large_draft(&d, "first", &arena);
+    list_drafts(&d, &call, outlines, &arena);
+    EXPECT(told(&d, "\"first\"") && told(&d, "\"change_count\":200") && x.checks < 10);
+    put_large_draft(&d, "second", &arena);
+    for (int i = 0; i < 800; i++) { /* Each key is denied in turn, and each one between two. */
+        x.denied = arena_format_span(&arena, "confman/config/%s/%03d",
+                                     i < 400 ? "dev/shop" : "prod/mall", i % 400);
+        request.environment = span_text(filters[i / 2 % 6][0]);
+        request.project = span_text(filters[i / 2 % 6][1]);
+        struct span expected = list_drafts(&d, &call, NULL, &arena);
+        EXPECT(span_equal(list_drafts(&d, &call, outlines, &arena), expected));
+    }
+    draft_outlines_close(outlines);
     arena_close(&arena);
     EXPECT(drive_close(&d));
 }

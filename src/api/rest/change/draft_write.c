@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
+#include "core/config/change/draft_outline.h"
 #include "core/config/project.h"
 #include "core/config/restore/emergency.h"
 #include "core/config/restore/secret_draft.h"
@@ -11,7 +12,7 @@
 
 /* What a list has of it too. */
 static void head_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
-                       const struct draft *d, struct arena *arena)
+                       const struct draft *d, size_t n_changes, struct arena *arena)
 {
     jsonw_put_number(w, "id", d->id);
     jsonw_put_text(w, "title", d->title);
@@ -21,7 +22,7 @@ static void head_write(struct jsonw *w, const struct rest_call *call, const stru
     jsonw_put_number(w, "revision", d->record->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(d->record));
     jsonw_put_text(w, "environment", d->environment);
-    jsonw_put_number(w, "change_count", d->changes->n);
+    jsonw_put_number(w, "change_count", (int64_t)n_changes);
     enum draft_state state = draft_effective_state(call->world, kv, d);
     jsonw_put_text(w, "state", draft_state_name(state));
     emergency_write_json(w, kv, d->emergency, d->id, arena);
@@ -214,7 +215,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     c.items = NULL;
     c.n = c.cap = 0;
     draft_load_changes(&c, d, kv, arena);
-    head_write(w, call, kv, d, arena);
+    head_write(w, call, kv, d, d->changes->n, arena);
     if (c.draft->is_page) {
         items_write(w, &c, kv, d, arena);
         return;
@@ -296,6 +297,20 @@ static bool may_see_key(const struct config_callbacks *world, struct span key)
            config_has_role_in_removed(world, SPAN_NONE, key, PROJECT_VIEWER);
 }
 
+/* Returns the record's outline if that shows that the caller may read the whole draft. */
+static const struct draft_outline *readable_outline(const struct rest_call *call,
+                                                    const struct draft_listing *l,
+                                                    const struct kv_version *record,
+                                                    struct arena *scratch)
+{
+    bool has_parsed = false;
+    const struct draft_outline *o = draft_outline_of(l->outlines, record, scratch, &has_parsed);
+    for (size_t i = 0; o && i < o->n_parts; i++)
+        if (config_authorize_read(call->world, o->parts[i].first, o->parts[i].end) != ERR_OK)
+            return NULL;
+    return o;
+}
+
 /* Loads a draft. Returns false, and fills in `why`, if the caller is not allowed to read it. */
 static bool load_if_readable(const struct rest_call *call, const struct kv *kv, struct draft *d,
                              struct hidden_draft *why, struct arena *scratch)
@@ -310,8 +325,7 @@ static bool load_if_readable(const struct rest_call *call, const struct kv *kv, 
     c.n = c.cap = 0;
     draft_parse_changes(&c, d, scratch);
     for (size_t i = 0; i < c.n && !why->denied_key.len; i++)
-        if (c.items[i].key.len <= DENIED_KEY_MAX &&
-            !may_see_key(c.world, c.items[i].key))
+        if (c.items[i].key.len <= DENIED_KEY_MAX && !may_see_key(c.world, c.items[i].key))
             why->denied_key = c.items[i].key;
     return false;
 }
@@ -347,7 +361,7 @@ static bool changes_project(const struct draft *d, struct span project)
 }
 
 static bool matches_filters(const struct rest_call *call, const struct kv *kv,
-                            const struct draft *d, struct arena *arena)
+                            const struct draft *d, bool is_outline, struct arena *arena)
 {
     const struct draft_request *ask = call->change->draft;
     return (!ask->state.len ||
@@ -356,7 +370,8 @@ static bool matches_filters(const struct rest_call *call, const struct kv *kv,
             span_equal(ask->state, draft_state_name(draft_effective_state(call->world, kv, d)))) &&
            draft_matches_environment(d, ask->environment) &&
            (changes_project(d, ask->project) ||
-            draft_needs_review_of_project(call->change, kv, d, ask->project, arena));
+            (!is_outline && /* A draft of that size is never listed for another project. */
+             draft_needs_review_of_project(call->change, kv, d, ask->project, arena)));
 }
 
 /* Writes the drafts among `keys`. Returns true if it has reached the end of the page. */
@@ -389,7 +404,9 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
             skipped += l->final ? 0 : PEEK_COST_BYTES;
             continue;
         }
-        if (!load_if_readable(call, kv, &d, &why, &scratch)) {
+        const struct draft_outline *outline = readable_outline(call, l, v, &scratch);
+        if (outline ? !draft_find_outlined(kv, why.id, outline, &scratch, &d)
+                    : !load_if_readable(call, kv, &d, &why, &scratch)) {
             if (!l->final) {
                 remember_hidden(l, why, arena);
                 skipped += v->value_size;
@@ -398,10 +415,10 @@ static bool write_page(struct jsonw *w, const struct rest_call *call, struct dra
         }
         l->bytes += d.record->value_size;
         l->last = d.id;
-        if (!matches_filters(call, kv, &d, &scratch))
+        if (!matches_filters(call, kv, &d, outline != NULL, &scratch))
             continue;
         jsonw_object(w);
-        head_write(w, call, kv, &d, &scratch);
+        head_write(w, call, kv, &d, outline ? outline->n_changes : d.changes->n, &scratch);
         jsonw_object_end(w);
         l->count++;
     }
@@ -433,7 +450,8 @@ bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing
     http_finish_json_response(w, 200, from_start && at_end ? arena : &scratch, out);
     arena_close(&scratch);
     if (at_end)
-        *listing = (struct draft_listing){ .final = true,
+        *listing = (struct draft_listing){ .outlines = listing->outlines,
+                                           .final = true,
                                            .lowest_examined = listing->lowest_examined,
                                            .hidden = listing->hidden,
                                            .last_hidden = listing->last_hidden };

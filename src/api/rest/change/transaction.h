@@ -43,6 +43,7 @@ enum err change_list_items(const struct change_set *c, bool pinned, struct arena
 
 /* The progress of listing drafts. It must start zeroed. */
 struct draft_listing {
+    struct draft_outlines *outlines; /* may be NULL */
     /* The next step continues with the drafts whose IDs are below this one. If it is 0, the next
      * step starts at the beginning of the page. */
     int64_t before;
