@@ -5,7 +5,8 @@
 For each kind of object, a new server creates N of them, reads each, changes each and deletes each.
 Another server does the same with 10 N. The table shows the ratios of the server's CPU time for each
 step, and of the memory that the objects added; 10 is linear. Ratios above 12 are marked. Each
-figure is the median of R runs. CONFMAN_BIN chooses the build.
+figure is the median of R runs. CONFMAN_BIN chooses the build. `--only 0.5` selects the kinds of
+that release.
 """
 import argparse
 import base64
@@ -18,12 +19,16 @@ from typing import Any, Callable, Iterable, Iterator, Optional
 
 from lib.eureka import info
 from lib.node import free_port, wait_until
+from lib.pki import Openssl
+from lib.receivers import HttpReceiver
 from lib.vault import vault_node
 
 CONNECTIONS, RATIO_MAX, SECONDS = 16, 12, 300
 # A tenth of what the server allows.
 SIZE_MAX = {"environments": 19, "schemas": 100, "guards": 100, "quotas": 400,
-            "guarded-configs": 100, "guarded-envs": 19, "vault-secret-ids": 1000}
+            "guarded-configs": 100, "guarded-envs": 19, "vault-secret-ids": 1000, "projects": 100,
+            "members": 100, "previews": 100, "shares": 100, "segments": 300, "locks": 100,
+            "certificates": 200, "targets": 50, "metrics": 50, "undone-changes": 300}
 STEPS = ("create", "read", "change", "delete")
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 
@@ -113,13 +118,17 @@ class Server:
 Kind = Callable[[Server, int], Iterator[Any]]
 
 
+def names_of(size: int) -> list[str]:
+    return ["n%06d" % (i * 7919 % 1000003) for i in range(size)]
+
+
 def kind(protocol: str, *steps: Callable[[Any], Request], first: Iterable[Request] = (),
          identify: Optional[Callable[[Any], Any]] = None) -> Kind:
     """Each step turns an object's name into a request. If the server chooses the names, `identify`
     finds one in the answer to the creation."""
     def run(server: Server, size: int) -> Iterator[Any]:
         yield server.ask(protocol, first)
-        names = ["n%06d" % (i * 7919 % 1000003) for i in range(size)]
+        names = names_of(size)
         for step in steps:
             answers = server.ask(protocol, map(step, names))
             if identify and step is steps[0]:
@@ -236,6 +245,144 @@ def guarded_configs(server: Server, size: int) -> Iterator[Any]:
     yield from steps
 
 
+def owned(run: Kind, projects: Callable[[int], Iterable[str]] = lambda _: ["shop"],
+          first: Callable[[Server, int], Iterable[Request]] = lambda *_: ()) -> Kind:
+    """Runs the steps as the owner of the projects. Root sends the requests of `first`."""
+    def as_owner(server: Server, size: int) -> Iterator[Any]:
+        server.ask("rest", [("PUT", "/v1/users/ann", dict(roles=[]))])
+        server.ask("rest", [("POST", "/v1/users/ann?action=password", dict(password="pw"))])
+        server.ask("rest", (("PUT", "/v1/projects/" + name, dict(owner="ann"))
+                            for name in projects(size)))
+        for request in first(server, size):
+            server.ask("rest", [request])
+        answer, = server.ask("rest", [("POST", "/v1/login", dict(user="ann", password="pw"))])
+        server.token = json.loads(answer)["token"]
+        yield from run(server, size)
+    return as_owner
+
+
+def put_in_shop(n: str, value: int) -> Request:
+    return "PUT", "/v1/config/shop/%s?environment=dev" % n, dict(value=value)
+
+
+def member(role: str) -> Callable[[str], Request]:
+    return lambda n: ("POST", SHOP + "/members", dict(user=n, role=role))
+
+
+def previews(server: Server, size: int) -> Iterator[Any]:
+    """Ten projects have a tenth each. The second step reads an inherited config, and the third
+    overrides it."""
+    places = [("p%d" % (i % 10), "pr-%d" % i) for i in range(size)]
+    yield server.ask("rest", (("PUT", "/v1/config/p%d/k?environment=dev" % i, dict(value=1))
+                              for i in range(10)))
+    yield server.ask("rest", (("POST", "/v1/projects/%s/environments" % p,
+                               dict(name=e, parent="dev", ttl_s=3600)) for p, e in places))
+    for method, body in ("GET", None), ("PUT", dict(value=2)):
+        yield server.ask("rest", ((method, "/v1/config/%s/k?environment=%s.%s" % (p, p, e), body)
+                                  for p, e in places))
+    yield server.ask("rest", (("DELETE", "/v1/projects/%s/environments?name=%s" % place, None)
+                              for place in places))
+
+
+def segment(**fields: Any) -> Callable[[str], Request]:
+    return lambda n: ("POST", "/v1/txn?environment=dev", dict(
+        changes=[dict(kind="segment", key="shop." + n, **fields)]))
+
+
+def lock(method: str, verb: str, **fields: Any) -> Callable[[str], Request]:
+    return lambda n: (method, "/v1/locks/%s%s?project=shop&environment=dev" % (n, verb),
+                      dict(id="%016d" % int(n[1:]), **fields) if verb else None)
+
+
+def certificates(server: Server, size: int) -> Iterator[Any]:
+    """Reading is one list of all, changing issues as many again, and deleting revokes the first."""
+    csr, _ = Openssl(server.node.folder).request("a.shop.test")
+    path = "/v1/certificates?project=shop&environment=dev"
+    yield None
+    issued = server.ask("rest", [("POST", path, dict(csr=csr))] * size)
+    yield None
+    yield server.ask("rest", [("GET", path, None)])
+    yield server.ask("rest", [("POST", path, dict(csr=csr))] * size)
+    yield server.ask("rest", (("POST", "/v1/certificates/%s/revoke" % json.loads(x)["serial"], None)
+                              for x in issued))
+
+
+def targets(server: Server, size: int) -> Iterator[Any]:
+    """Each project has one target of notifications. Changing is a write that none is told of."""
+    with HttpReceiver() as receiver:
+        allow = "POST", "/v1/settings", dict(settings={"notify-allow": receiver.endpoint})
+        yield from owned(kind(
+            "rest", lambda n: ("POST", "/v1/notifications?project=" + n, dict(url=receiver.url)),
+            lambda n: ("GET", "/v1/notifications?project=" + n, None),
+            lambda n: ("PUT", "/v1/config/%s/k?environment=dev" % n, dict(value=1)),
+            lambda n: ("DELETE", "/v1/notifications/webhook?project=" + n, None)),
+            names_of, lambda *_: [allow])(server, size)
+
+
+def metric(margin: float) -> Callable[[str], Request]:
+    return lambda n: ("POST", "/v1/projects/%s/metrics" % n,
+                      dict(name="failed", kind="rate", margin=margin))
+
+
+def undone_changes(server: Server, size: int) -> Iterator[Any]:
+    """Reading is a page of the timeline for each config, and deleting undoes the last changes."""
+    names = names_of(size)
+    yield None
+    yield server.ask("rest", (put_in_shop(n, 1) for n in names))
+    yield server.ask("rest", (("GET", "/v1/timeline?project=shop&limit=10", None) for _ in names))
+    written = server.ask("rest", (put_in_shop(n, 2) for n in names))
+    yield None
+    yield server.ask("rest", (("POST", "/v1/rollback", dict(undo=json.loads(x)["revision"]))
+                              for x in written))
+
+
+def at_once(write: Callable[[list[str], Optional[int]], Request]) -> Kind:
+    """Each step is one request for all configs. A value of None deletes them."""
+    def run(server: Server, size: int) -> Iterator[Any]:
+        names = ["shop/" + n for n in names_of(size)]
+        yield None
+        for request in (write(names, 1), ("GET", "/v1/state?project=shop", None), write(names, 2),
+                        write(names, None)):
+            yield server.ask("rest", [request])
+    return owned(run)
+
+
+SHOP = "/v1/projects/shop"
+KINDS_OF_0_5: dict[str, Kind] = {
+    "projects": at("rest", "/v1/projects/%s", {}, dict(review=["prod"])),
+    "members": owned(
+        kind("rest", member("viewer"), lambda n: ("GET", SHOP + "/environments", None),
+             member("developer"), lambda n: ("DELETE", SHOP + "/members?user=" + n, None)),
+        first=lambda _, size: (("PUT", "/v1/users/" + n, dict(roles=[])) for n in names_of(size))),
+    "previews": owned(previews, lambda _: ("p%d" % i for i in range(10))),
+    "shares": owned(
+        kind("rest",
+             lambda n: ("POST", SHOP + "/shares", {"kind": "config", "name": n, "with": "mall"}),
+             lambda n: ("GET", put_in_shop(n, 1)[1], None), lambda n: put_in_shop(n, 2),
+             lambda n: ("DELETE", SHOP + "/shares?kind=config&with=mall&name=" + n, None)),
+        lambda _: ["shop", "mall"], lambda _, size: (put_in_shop(n, 1) for n in names_of(size))),
+    "segments": owned(kind(
+        "rest", segment(op="update", users=["ann"]),
+        lambda n: ("GET", "/v1/segments/shop.%s?environment=dev" % n, None),
+        segment(op="update", users=["ann", "bob"]), segment(op="delete"))),
+    "locks": owned(kind("rest", lock("POST", ":acquire", ttl_ms=3600000), lock("GET", ""),
+                        lock("POST", ":renew"), lock("POST", ":release"))),
+    "certificates": owned(certificates, first=lambda *_: [
+        ("PUT", "/v1/pki/internal", {}),
+        ("POST", "/v1/pki/internal/grants",
+         dict(project="shop", environment="dev", names=["*.shop.test"]))]),
+    "targets": targets,
+    "metrics": owned(kind(
+        "rest", metric(0.01), lambda n: ("GET", "/v1/projects/%s/metrics" % n, None), metric(0.02),
+        lambda n: ("DELETE", "/v1/projects/%s/metrics?metric=failed" % n, None)), names_of),
+    "undone-changes": owned(undone_changes),
+    "large-changes": at_once(lambda names, value: ("POST", "/v1/txn?environment=dev", dict(
+        changes=[dict(key=n, value=value) if value else dict(key=n, op="delete") for n in names]))),
+    "directories": at_once(lambda names, value: ("POST", "/v1/apply?confirm=true", dict(
+        name="shop", project="shop",
+        objects=dict(configs={"dev/" + n: value for n in names if value})))),
+}
+
 KINDS: dict[str, Kind] = {
     "keys": at("rest", "/v1/keys/%s", "a", "b"),
     "leases": kind(
@@ -309,6 +456,7 @@ KINDS: dict[str, Kind] = {
         "consul", lambda n, value: ("PUT", "/v1/kv/%s/k" % n, value),
         lambda n, revision: ("GET", "/v1/kv/%s/?recurse&index=%d" % (n, revision), None),
         streams=False),
+    **KINDS_OF_0_5,
 }
 
 
@@ -335,7 +483,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     print("%-18s %6s %s  us each at 10 N" % (
         "", "N", "".join("%7s " % name for name in (*STEPS, "memory"))))
-    for name in options.only.split(","):
+    for name in options.only.replace("0.5", ",".join(KINDS_OF_0_5)).split(","):
         size = min(options.size, SIZE_MAX.get(name, options.size))
         # The two sizes alternate, so that a change in the machine's speed affects both.
         pairs = [[measure(KINDS[name], n) for n in (size, 10 * size)] for _ in range(options.runs)]
