@@ -209,6 +209,32 @@ func isSection(kind reflect.Type) bool {
 	return kind.Kind() == reflect.Struct && !parsesText
 }
 
+// listFields adds the types of the fields that bind would fill, by folded name. Fields that share a
+// name get nil. It returns false unless kind is a section, or a pointer to one.
+func listFields(kind reflect.Type, fields map[string]reflect.Type) bool {
+	if kind != nil && kind.Kind() == reflect.Pointer {
+		kind = kind.Elem()
+	}
+	if kind == nil || !isSection(kind) {
+		return false
+	}
+	for i := 0; i < kind.NumField(); i++ {
+		field := kind.Field(i)
+		tag := field.Tag.Get("confman")
+		isOpen := field.IsExported() || field.Type.Kind() == reflect.Struct
+		if field.Anonymous && tag == "" && isOpen && listFields(field.Type, fields) {
+			continue
+		}
+		name, _, _ := strings.Cut(tag, ",")
+		name = fold(first(name, field.Name))
+		if _, isShared := fields[name]; isShared {
+			field.Type = nil
+		}
+		fields[name] = field.Type
+	}
+	return true
+}
+
 var separators = strings.NewReplacer("_", "", "-", "")
 
 func bindField(target reflect.Value, field reflect.StructField, fields map[string]any,

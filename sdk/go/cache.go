@@ -96,13 +96,13 @@ func (f cacheFile) remove() error {
 }
 
 // dropWithdrawnSecrets keeps a secret that the server no longer gives from coming back.
-func (f cacheFile) dropWithdrawnSecrets(server map[string]item) error {
+func (f cacheFile) dropWithdrawnSecrets(server *node) error {
 	if f.path == "" || f.key == nil {
 		return nil
 	}
 	stored, _, _ := f.secrets().read() // an unusable file gives nothing back
 	for _, it := range stored.Configs {
-		if it.Secret && server[it.Key].Unresolved != nil {
+		if now := server.at(it.Key).item; it.Secret && now != nil && now.Unresolved != nil {
 			return f.secrets().remove()
 		}
 	}

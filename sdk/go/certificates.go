@@ -90,9 +90,31 @@ func (c *certificates) current() *tls.Config {
 	return c.config
 }
 
+// sessions keeps the TLS session of one endpoint. A session stands for the certificates of its
+// handshake, so it is dropped when they change.
+type sessions struct {
+	mu     sync.Mutex
+	config *tls.Config
+	cache  tls.ClientSessionCache
+}
+
+// addTo returns a copy of config that resumes the last session.
+func (s *sessions) addTo(config *tls.Config) *tls.Config {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.config != config {
+		s.config, s.cache = config, tls.NewLRUClientSessionCache(1)
+	}
+	config = config.Clone()
+	config.ClientSessionCache = s.cache
+	return config
+}
+
 // attach makes the endpoint's connections use the current settings.
 func (c *certificates) attach(e *endpoint) {
+	last := &sessions{}
 	if c.config == nil {
+		e.transport.TLSClientConfig = last.addTo(&tls.Config{MinVersion: tls.VersionTLS12})
 		return
 	}
 	e.transport.DialTLSContext = func(ctx context.Context, network, address string,
@@ -101,7 +123,7 @@ func (c *certificates) attach(e *endpoint) {
 		if err != nil {
 			return nil, err
 		}
-		config := c.current().Clone()
+		config := last.addTo(c.current())
 		config.ServerName, _, _ = net.SplitHostPort(address)
 		ctx, cancel := context.WithTimeout(ctx, c.options.Timeout)
 		defer cancel()

@@ -270,7 +270,7 @@ func (c *Client) report(err error) {
 }
 
 // states returns the configs of all subscriptions. An error of one may quote a secret of another.
-func (c *Client) states() (all [][]item) {
+func (c *Client) states() (all []*node) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for s := range c.streams {

@@ -98,12 +98,14 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 	if spec.CacheFile == "" && client.cacheKey != nil {
 		return errors.New("CONFMAN_CACHE_KEY_FILE needs CONFMAN_CACHE_FILE")
 	}
-	l, subject := &loader[T]{Config: c, spec: spec}, "the configs"
+	l := &loader[T]{Config: c, spec: spec, server: noConfigs, running: noConfigs}
+	subject := "the configs"
 	if spec.Prefix != "" {
 		subject = fmt.Sprintf("prefix %q", spec.Prefix)
 	}
 	c.stream = &stream{client: client, kind: "view", cacheFile: spec.CacheFile, query: l.query,
 		handle: l.onView, fallback: l.startFromCache, report: spec.OnError,
+		saver:   saver{report: spec.OnError},
 		subject: subject + " in " + client.environmentName(), giveUp: giveUpFor(ctx)}
 	client.mu.Lock()
 	err := c.stream.start()
@@ -121,12 +123,12 @@ func (c *Config[T]) load(ctx context.Context, client *Client, spec Spec[T]) erro
 type loader[T any] struct {
 	*Config[T]
 	spec     Spec[T]
-	label    string          // the environment's, for offered
-	server   map[string]item // the server's last state, which may have been refused
-	running  []item          // the source of the snapshot
-	revision int64           // of running
-	offered  []item          // server, sorted
-	ack      map[string]any  // the response to offered; nil if none is to be sent
+	label    string         // the environment's, for server
+	server   *node          // the server's last state, which may have been refused
+	running  *node          // the source of the snapshot
+	revision int64          // of running
+	ack      map[string]any // the response to server; nil if none is to be sent
+	isUrgent bool           // the cache files may have a secret that is no longer current
 }
 
 func (l *loader[T]) prefix() string {
@@ -151,30 +153,27 @@ func (l *loader[T]) onView(m *message) error {
 	if m.Warning != "" && !l.stream.renewed {
 		l.spec.OnError(errors.New(m.Warning))
 	}
-	if m.Full || l.server == nil {
-		l.server = map[string]item{}
+	offered := l.server
+	if m.Full {
+		l.server, l.isUrgent = noConfigs, true
 	}
 	for _, it := range m.Configs {
-		if it.Deleted {
-			delete(l.server, it.Key)
-		} else {
-			l.server[it.Key] = it
-		}
+		old := l.server.at(it.Key).item
+		l.isUrgent = l.isUrgent || it.Secret || (old != nil && old.Secret)
 	}
-	items := make([]item, 0, len(l.server))
-	for _, key := range sortedKeys(l.server) {
-		items = append(items, l.server[key])
-	}
+	l.server = l.server.with(m.Configs)
 	label := l.stream.client.environmentLabel() // a key can be replaced, or come from a callback
-	if l.stream.renewed && label == l.label && reflect.DeepEqual(items, l.offered) {
+	if l.stream.renewed && label == l.label &&
+		(l.server == offered || reflect.DeepEqual(l.server.items(), offered.items())) {
 		return l.repeatAck(m.Revision)
 	}
 	l.label = label
 	ack := map[string]any{"type": "ack", "revision": m.Revision}
-	l.offered, l.ack = items, ack
-	refusal := l.apply(items, m.Revision)
+	l.ack = ack
+	refusal := l.apply(l.server, m.Revision)
 	if errors.Is(refusal, ErrRestartNeeded) && l.Get() != nil {
-		refusal = fmt.Errorf("%w to apply %s", ErrRestartNeeded, changedKeys(l.running, items))
+		refusal = fmt.Errorf("%w to apply %s", ErrRestartNeeded,
+			changedKeys(l.running.items(), l.server.items()))
 		ack["restart"] = ackText(refusal)
 	} else if refusal != nil {
 		ack["error"] = ackText(refusal)
@@ -192,14 +191,21 @@ func (l *loader[T]) onView(m *message) error {
 }
 
 func (l *loader[T]) updateCache(isAccepted bool) {
-	var err error
-	if isAccepted {
-		err = l.cache().write(l.running, l.revision)
-	} else {
-		err = l.cache().dropWithdrawnSecrets(l.server)
+	if l.spec.CacheFile == "" {
+		return
 	}
-	if err != nil {
-		l.spec.OnError(err)
+	file, configs, revision, saver := l.cache(), l.running, l.revision, &l.stream.saver
+	if !isAccepted {
+		saver.flush() // a later write would bring a withdrawn secret back
+		if err := file.dropWithdrawnSecrets(l.server); err != nil {
+			l.spec.OnError(err)
+		}
+		return
+	}
+	saver.submit(configs.size, func() error { return file.write(configs.items(), revision) })
+	if l.isUrgent {
+		l.isUrgent = false
+		saver.flush()
 	}
 }
 
@@ -244,14 +250,14 @@ func ackText(err error) string {
 	}, err.Error()))
 }
 
-// apply makes items the running state, or changes nothing and returns the reason.
-func (l *loader[T]) apply(items []item, revision int64) error {
-	l.stream.states.Store(&[][]item{items, l.running})
-	tree, err := nest(items, l.prefix())
+// apply makes configs the running state, or changes nothing and returns the reason.
+func (l *loader[T]) apply(configs *node, revision int64) error {
+	l.stream.states.Store(&[]*node{configs, l.running})
+	next, previous := new(T), l.Get()
+	tree, err := configs.nest(l.prefix(), reflect.TypeOf(next).Elem())
 	if err != nil {
 		return err
 	}
-	next, previous := new(T), l.Get()
 	if err := bind(reflect.ValueOf(next).Elem(), tree, l.prefix()); err != nil {
 		return err
 	}
@@ -260,7 +266,11 @@ func (l *loader[T]) apply(items []item, revision int64) error {
 		if errors.Is(err, ErrRestartNeeded) {
 			return ErrRestartNeeded
 		}
-		return redact(err, append(before, l.stream.client.states()...)...)
+		var seen [][]item
+		for _, state := range append(before, l.stream.client.states()...) {
+			seen = append(seen, state.items())
+		}
+		return redact(err, seen...)
 	}
 	if err := protect(l.spec.Validate, next); err != nil {
 		return fmt.Errorf("validation failed: %w", hide(err))
@@ -272,7 +282,7 @@ func (l *loader[T]) apply(items []item, revision int64) error {
 			return fmt.Errorf("OnChange failed: %w", hide(err))
 		}
 	}
-	l.running, l.revision = items, revision
+	l.running, l.revision = configs, revision
 	return nil
 }
 
@@ -327,7 +337,7 @@ func (l *loader[T]) startFromCache(cause error) error {
 	content, note, err := l.readCache()
 	if err == nil {
 		l.stream.client.adoptProject(content.Project)
-		err = l.apply(content.Configs, content.Revision)
+		err = l.apply(noConfigs.with(content.Configs), content.Revision)
 	}
 	if err != nil {
 		return fmt.Errorf("%w; cannot start from cache file %s%s: %v", cause, path, note, err)

@@ -45,7 +45,9 @@ func (f *Flags) evaluateRemotely(ctx context.Context, set *flagSet, name string,
 		if result.ErrorCode != "" { // the details may quote the context
 			kept.Result.ErrorDetails = "the last evaluation by a server failed"
 		}
-		changed = f.kept.put(kept, func() bool { return f.set.Load().flags[name] == set.flags[name] })
+		changed = f.kept.put(kept, func() bool {
+			return f.set.Load().flags.get(name) == set.flags.get(name)
+		})
 	}
 	if result.ErrorCode == "FLAG_NOT_FOUND" {
 		result.ErrorDetails = f.warnOfMissing(set, name)

@@ -46,7 +46,7 @@ type flagSet struct {
 	Name   string         `json:"name"`   // of the environment
 	Remote bool           `json:"remote"` // the server sends no flags, and must be asked for each
 	Shared map[string]any `json:"shared"`
-	flags  map[string]*compiledFlag
+	flags  layered[compiledFlag]
 }
 
 type compiledFlag struct {
@@ -61,12 +61,13 @@ func (s *flagSet) add(sources []flagSource, old *flagSet, usage *flagUsage) {
 	c := &compiler{s.Shared, map[string]rule{}}
 	sameShared := (len(s.Shared) == 0 && len(old.Shared) == 0) ||
 		reflect.DeepEqual(s.Shared, old.Shared)
+	changes := make(map[string]*compiledFlag, len(sources))
 	for _, source := range sources {
 		if source.Deleted {
-			delete(s.flags, source.Name)
+			changes[source.Name] = nil
 			continue
 		}
-		flag := old.flags[source.Name]
+		flag := old.flags.get(source.Name)
 		if flag == nil || !sameJSON(flag.source, source) ||
 			(!sameShared && bytes.Contains(source.Rule, []byte(`"shared"`))) {
 			flag = &compiledFlag{source: source, rule: giveUp, count: usage.counter(source.Name)}
@@ -78,22 +79,13 @@ func (s *flagSet) add(sources []flagSource, old *flagSet, usage *flagUsage) {
 				flag.results = append(flag.results, result.evaluation(source.Name, "local"))
 			}
 		}
-		s.flags[source.Name] = flag
+		changes[source.Name] = flag
 	}
+	s.flags = s.flags.with(changes)
 }
 
-// changesSince returns the sorted names of the flags that were added, changed or deleted.
-func (s *flagSet) changesSince(old *flagSet) []string {
-	changed := map[string]bool{}
-	for _, flags := range []map[string]*compiledFlag{s.flags, old.flags} {
-		for name := range flags {
-			if s.flags[name] != old.flags[name] {
-				changed[name] = true
-			}
-		}
-	}
-	return sortedKeys(changed)
-}
+// names returns the sorted names of all flags.
+func (s *flagSet) names() []string { return s.flags.changesSince(&noFlags.flags) }
 
 // evaluate returns nil if only the server can find the result.
 func (f *compiledFlag) evaluate(set *flagSet, user FlagContext) (result *Evaluation) {

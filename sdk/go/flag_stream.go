@@ -19,6 +19,7 @@ func startFlags(ctx context.Context, c *Client) *Flags {
 	s := &stream{client: c, kind: "flags", query: f.query, handle: f.onFlags, ended: f.onEnd,
 		fallback: f.startFromCache, report: c.report, cacheFile: f.cache().path,
 		subject: "the flags in " + c.environmentName(),
+		saver:   saver{report: c.report},
 		giveUp:  time.Now().Add(c.options.Timeout)}
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(s.giveUp) {
 		s.giveUp = giveUpFor(ctx)
@@ -60,13 +61,9 @@ func (f *Flags) onFlags(m *message) error {
 	}
 	f.pending = nil
 	old := f.previous()
-	set := &flagSet{Name: change.Environment, Shared: change.Shared,
-		flags: map[string]*compiledFlag{}}
+	set := &flagSet{Name: change.Environment, Shared: change.Shared}
 	if !change.Full {
-		set.Shared = old.Shared
-		for name, flag := range old.flags {
-			set.flags[name] = flag
-		}
+		set.Shared, set.flags = old.Shared, old.flags
 	}
 	set.add(change.Flags, old, &f.usage)
 	f.unanswered = 0
@@ -95,16 +92,16 @@ func (f *Flags) previous() *flagSet {
 // invalid to answered.
 func (f *Flags) replace(set *flagSet, invalid error) {
 	old := f.previous()
-	names := set.changesSince(old)
+	names := set.flags.changesSince(&old.flags)
 	isFirst := f.set.Swap(set) == nil
 	f.stored = nil
 	f.kept.drop(func(name string) bool {
 		// A result from a server that sends no flags may be older than any compiled form.
-		return set.flags[name] != old.flags[name] || (old.Remote && !set.Remote)
+		return set.flags.get(name) != old.flags.get(name) || (old.Remote && !set.Remote)
 	})
 	f.answered(invalid)
 	if isFirst {
-		names = sortedKeys(set.flags)
+		names = set.names()
 	} else if len(names) == 0 && set.Remote == old.Remote {
 		f.save() // a new connection may have another key
 		return
@@ -151,6 +148,7 @@ func (f *Flags) onEnd(e *endpoint, err error) bool {
 		f.answered(invalid)
 	case set == nil || triedAll: // Another member may still send the flags that are in use.
 		name := strings.TrimPrefix(f.client.environmentName(), "environment ")
+		s.digest = ""
 		f.replace(&flagSet{Name: name, Remote: true}, invalid)
 	}
 	s.settle(nil)
@@ -202,7 +200,6 @@ func (f *Flags) read() (*flagSet, error) {
 	}
 	f.client.adoptProject(content.Project)
 	set := content.flagSet
-	set.flags = map[string]*compiledFlag{}
 	set.add(content.Flags, &flagSet{}, &f.usage)
 	for _, result := range content.Results {
 		f.kept.put(result, func() bool { return true })
@@ -211,20 +208,18 @@ func (f *Flags) read() (*flagSet, error) {
 }
 
 func (f *Flags) save() {
-	f.saving.Lock()
+	if set := f.set.Load(); set != nil && f.stream.cacheFile != "" {
+		f.stream.saver.submit(set.flags.size, f.write)
+	}
+}
+
+func (f *Flags) write() error {
 	set, file := f.set.Load(), f.cache()
-	var err error
-	if set != nil && file.path != "" {
-		content := flagsContent{file.header(), *set, []flagSource{}, f.kept.all()}
-		for _, name := range sortedKeys(set.flags) {
-			content.Flags = append(content.Flags, set.flags[name].source)
-		}
-		err = file.store(content)
+	content := flagsContent{file.header(), *set, []flagSource{}, f.kept.all()}
+	for _, name := range set.names() {
+		content.Flags = append(content.Flags, set.flags.get(name).source)
 	}
-	f.saving.Unlock()
-	if err != nil {
-		f.client.report(err)
-	}
+	return file.store(content)
 }
 
 // maintain saves new kept results and sends the counts, until ctx ends.
@@ -254,6 +249,7 @@ func (f *Flags) close() {
 		if len(f.unsaved) > 0 {
 			f.save()
 		}
+		f.stream.saver.flush()
 		f.sendUsage()
 		f.offline.Store(true)
 	})

@@ -75,7 +75,6 @@ type Flags struct {
 	usage   flagUsage
 	kept    keptResults
 	unsaved chan struct{} // signals that kept has changed
-	saving  sync.Mutex
 	closing sync.Once
 	done    chan struct{} // closed when maintain has returned
 
@@ -208,13 +207,13 @@ func (f *Flags) callHooks(result *Evaluation, user FlagContext) {
 // exactly this name comes before the project's.
 func (f *Flags) find(set *flagSet, name string) (string, *compiledFlag) {
 	project := f.client.Project()
-	if flag := set.flags[name]; flag != nil || project == "" {
+	if flag := set.flags.get(name); flag != nil || project == "" {
 		return name, flag
 	}
 	if strings.HasPrefix(name, project+".") || (set.Remote && strings.Contains(name, ".")) {
 		return name, nil
 	}
-	if flag := set.flags[project+"."+name]; flag != nil {
+	if flag := set.flags.get(project + "." + name); flag != nil {
 		return flag.source.Name, flag
 	}
 	return project + "." + name, nil

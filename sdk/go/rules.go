@@ -170,7 +170,7 @@ func variable(path []any, fallback []rule) rule {
 
 func prerequisite(name string) rule {
 	return func(s scope) any {
-		flag := s.set.flags[name]
+		flag := s.set.flags.get(name)
 		require(flag != nil && s.depth+1 < maxPrerequisiteDepth)
 		result := flag.choose(scope{s.context, s.context, s.set, s.depth + 1})
 		require(result.ErrorCode == "")

@@ -17,14 +17,15 @@ import (
 )
 
 var (
-	errTooOld  = errors.New("the server is older than release 0.4; upgrade it")
-	errRenewed = errors.New("the token was renewed")
+	errTooOld    = errors.New("the server is older than release 0.4; upgrade it")
+	errNoDigests = errors.New("the server is of release 0.4, which has no digests")
+	errRenewed   = errors.New("the token was renewed")
 )
 
 // message has the fields of all server messages that this package uses.
 type message struct {
 	Type, Stream, Code, Detail string
-	Warning, Project           string
+	Warning, Project, Digest   string
 	ID                         *int64
 	Revision                   int64
 	Restart, Full              bool
@@ -79,7 +80,7 @@ type stream struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	mailbox  atomic.Pointer[mailbox]
-	states   atomic.Pointer[[][]item]  // the configs that the application may have seen last
+	states   atomic.Pointer[[]*node]   // the configs that the application may have seen last
 	lostAt   atomic.Pointer[time.Time] // nil while a server delivers
 	moving   chan struct{}             // a lock, held during the move to a renewed token, and by close
 	renewed  bool                      // the move has yet to deliver its first message
@@ -89,6 +90,8 @@ type stream struct {
 	ready    chan struct{} // closed by settle
 	startErr error
 	done     chan struct{}
+	saver    saver  // of cacheFile
+	digest   string // the server's name for all that handle has received; "" if there is none
 
 	// These describe the current outage, and are reset when a message has been handled.
 	failures int
@@ -166,6 +169,7 @@ func (s *stream) close() {
 		s.leave()
 		s.cancel()
 		<-s.done
+		s.saver.flush()
 		s.client.mu.Lock()
 		defer s.client.mu.Unlock()
 		delete(s.client.streams, s)
@@ -248,6 +252,9 @@ func (s *stream) run() {
 		e := c.endpoints[index%len(c.endpoints)]
 		err := errors.New(first(s.causes[e.name], "no time was left to try it"))
 		if s.untilGiveUp(time.Hour) > 0 {
+			err = s.connect(e)
+		}
+		if err == errNoDigests {
 			err = s.connect(e)
 		}
 		now := c.now()
@@ -399,7 +406,11 @@ func (s *stream) connect(e *endpoint) (err error) {
 			err = errRenewed
 		}
 	}()
-	r := request{method: http.MethodGet, path: withQuery("/v1/subscribe", s.query())}
+	query := s.query()
+	if s.digest != "" {
+		query.Set("digest", s.digest)
+	}
+	r := request{method: http.MethodGet, path: withQuery("/v1/subscribe", query)}
 	if s.slot > 0 {
 		r.identity = s.client.identity(s.slot)
 	}
@@ -410,6 +421,10 @@ func (s *stream) connect(e *endpoint) (err error) {
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
 		err := decode(resp, nil)
+		if resp.StatusCode == http.StatusBadRequest && s.digest != "" {
+			s.digest = ""
+			return errNoDigests
+		}
 		if detail := serverError(err).Detail; strings.HasPrefix(detail, "topic must be") ||
 			strings.HasPrefix(detail, "unknown query parameter") {
 			return errTooOld
@@ -460,6 +475,9 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			}
 			s.lostAt.Store(nil)
 			s.waiting.Store(false)
+			if !m.More {
+				s.digest = m.Digest
+			}
 			if err := s.handle(m); err != nil {
 				return err
 			}

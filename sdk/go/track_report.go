@@ -128,9 +128,9 @@ func (l *watchList) compile() {
 	}
 	for i, watch := range l.Watches {
 		if watch.Flag != nil {
-			set := &flagSet{flags: map[string]*compiledFlag{}}
+			set := &flagSet{}
 			set.add([]flagSource{*watch.Flag}, noFlags, &flagUsage{})
-			l.Watches[i].compiled = set.flags[watch.Flag.Name]
+			l.Watches[i].compiled = set.flags.get(watch.Flag.Name)
 		}
 	}
 }

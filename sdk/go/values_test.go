@@ -51,7 +51,7 @@ func itemsOf(object string) (items []item) {
 }
 
 func bound[T any](object string) (result T, err error) {
-	tree, err := nest(itemsOf(object), "app/")
+	tree, err := noConfigs.with(itemsOf(object)).nest("app/", reflect.TypeOf(&result).Elem())
 	if err == nil {
 		err = bind(reflect.ValueOf(&result).Elem(), tree, "app/")
 	}
