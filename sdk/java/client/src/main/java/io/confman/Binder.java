@@ -1,5 +1,7 @@
 package io.confman;
 
+import com.fasterxml.jackson.annotation.JacksonAnnotation;
+import com.fasterxml.jackson.annotation.JacksonAnnotationsInside;
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonMappingException;
@@ -14,23 +16,80 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import io.confman.ConfmanException.Kind;
 import java.io.IOException;
+import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Method;
 import java.lang.reflect.RecordComponent;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.stream.IntStream;
+import java.util.stream.Stream;
 
 /** Binds a view to a type. Errors name the key, and do not quote the value. */
 final class Binder {
+    /** Jackson's annotations can make a record read other names than those of its components. */
+    private static final ClassValue<Boolean> IS_PLAIN = new ClassValue<>() {
+        @Override
+        protected Boolean computeValue(Class<?> type) {
+            List<AnnotatedElement> elements = new ArrayList<>(List.of(type.getDeclaredFields()));
+            elements.add(type);
+            Stream.of(type.getDeclaredConstructors(), type.getDeclaredMethods())
+                    .flatMap(Arrays::stream).forEach(code -> {
+                        elements.add(code);
+                        elements.addAll(List.of(code.getParameters()));
+                    });
+            List<String> names = !type.isRecord() ? List.of()
+                    : Arrays.stream(type.getRecordComponents()).map(Binder::nameOf).toList();
+            return Arrays.stream(type.getInterfaces()).allMatch(this::get) && elements.stream()
+                    .flatMap(element -> Arrays.stream(element.getAnnotations()))
+                    .allMatch(note -> note instanceof JsonProperty property
+                            ? property.value().isEmpty() || names.contains(property.value())
+                            : !note.annotationType().isAnnotationPresent(JacksonAnnotation.class)
+                                    && !note.annotationType()
+                                            .isAnnotationPresent(JacksonAnnotationsInside.class));
+        }
+    };
+
     private Binder() { }
 
+    /**
+     * Returns the types of a record's components by folded name, with null for those that share a
+     * name. Returns null if the type may read any name.
+     */
+    static Map<String, JavaType> componentsOf(JavaType type) {
+        if (type != null && type.hasRawClass(Optional.class)) {
+            return componentsOf(type.containedTypeOrUnknown(0));
+        }
+        if (type == null || !type.isRecordType() || !IS_PLAIN.get(type.getRawClass())) {
+            return null;
+        }
+        Map<String, JavaType> all = new HashMap<>();
+        for (RecordComponent component : type.getRawClass().getRecordComponents()) {
+            String name = ConfigNode.fold(nameOf(component));
+            all.put(name, all.containsKey(name) ? null : typeOf(component, type));
+        }
+        return all;
+    }
+
+    private static String nameOf(RecordComponent component) {
+        JsonProperty renamed = component.getAccessor().getAnnotation(JsonProperty.class);
+        return renamed == null || renamed.value().isEmpty() ? component.getName() : renamed.value();
+    }
+
+    private static JavaType typeOf(RecordComponent component, JavaType owner) {
+        return Json.MAPPER.getTypeFactory()
+                .resolveMemberType(component.getGenericType(), owner.getBindings());
+    }
+
     static <T> T bind(View view, Class<T> type) {
-        ObjectNode tree = view.tree();
-        prepareChildren(tree, Json.MAPPER.constructType(type), view.prefix());
+        JavaType javaType = Json.MAPPER.constructType(type);
+        ObjectNode tree = view.tree(javaType);
+        prepareChildren(tree, javaType, view.prefix());
         try {
             return Json.MAPPER.treeToValue(tree, type);
         } catch (JsonMappingException e) {
@@ -125,11 +184,8 @@ final class Binder {
 
     private static void completeComponent(ObjectNode object, RecordComponent component,
             JavaType owner, String folder) {
-        JsonProperty renamed = component.getAccessor().getAnnotation(JsonProperty.class);
-        String name = renamed == null || renamed.value().isEmpty() ? component.getName()
-                : renamed.value();
-        JavaType type = Json.MAPPER.getTypeFactory()
-                .resolveMemberType(component.getGenericType(), owner.getBindings());
+        String name = nameOf(component);
+        JavaType type = typeOf(component, owner);
         JsonNode value = find(object, name, folder);
         Default fallback = component.getAnnotation(Default.class);
         if (value == null && fallback != null) {
@@ -147,8 +203,9 @@ final class Binder {
     /** The component maxSize also matches max-size and max_size. */
     private static JsonNode find(ObjectNode object, String name, String folder) {
         String found = null;
+        String folded = ConfigNode.fold(name);
         for (Map.Entry<String, JsonNode> field : object.properties()) {
-            if (!field.getValue().isNull() && bare(field.getKey()).equalsIgnoreCase(bare(name))) {
+            if (!field.getValue().isNull() && ConfigNode.fold(field.getKey()).equals(folded)) {
                 if (found != null) {
                     throw new ConfmanException(Kind.REFUSED, folder + found + " and " + folder
                             + field.getKey() + " both set " + name + "; delete one of them");
@@ -157,10 +214,6 @@ final class Binder {
             }
         }
         return found == null ? null : object.get(found);
-    }
-
-    private static String bare(String name) {
-        return name.replace("-", "").replace("_", "");
     }
 
     private static String keyOf(View view, JsonMappingException error) {

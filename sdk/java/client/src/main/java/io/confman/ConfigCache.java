@@ -120,7 +120,7 @@ record ConfigCache(Path path, Owner owner, String prefix, CacheKey key) {
 
     /** A secret that was deleted, or that the application may no longer read, leaves the disk. */
     void forgetWithdrawn(Set<String> unresolved, Consumer<ConfmanException> report) {
-        if (unresolved.isEmpty() || !hasSecrets()) {
+        if (!hasSecrets()) {
             return;
         }
         try {

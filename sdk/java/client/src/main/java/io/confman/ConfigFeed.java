@@ -26,6 +26,9 @@ public final class ConfigFeed implements AutoCloseable {
     private final String prefix;
     private final boolean strict;
     private final ConfigCache cache;
+    private final Saver saver = new Saver();
+    /** The view that the saver got last; null before the first. */
+    private View saved;
     private final Subscription subscription;
     /** The open feeds of the client. An error of one may quote a secret of another. */
     private final Set<ConfigFeed> feeds;
@@ -177,8 +180,10 @@ public final class ConfigFeed implements AutoCloseable {
 
     private void receive(JsonNode message) {
         received = received.withPrefix(Owner.prefixIn(owner.project(), prefix)).apply(message);
-        if (cache != null) {
-            cache.forgetWithdrawn(received.unresolvedKeys(), options::report);
+        Set<String> unresolved = received.unresolvedKeys();
+        if (cache != null && !unresolved.isEmpty()) {
+            saver.flush(); // a later write would bring a withdrawn secret back
+            cache.forgetWithdrawn(unresolved, options::report);
         }
         if (message.has("warning")) {
             options.report(new ConfmanException(Kind.INVALID, message.get("warning").asText()));
@@ -201,7 +206,7 @@ public final class ConfigFeed implements AutoCloseable {
         receive(message);
         List<View> before = views(); // another feed may replace a secret while apply runs
         try {
-            if (!received.tree().equals(running.tree())) {
+            if (!received.hasSameValues(running)) {
                 runUninterrupted(apply);
             }
         } catch (Exception | Error e) {
@@ -271,9 +276,24 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private void writeCache() {
-        if (cache != null) {
-            cache.write(running, options::report);
+        if (cache == null) {
+            return;
         }
+        View view = running;
+        List<String> whose = whose();
+        saver.submit(view.size(), () -> {
+            if (whose.equals(whose())) { // the file must not name a key that came meanwhile
+                cache.write(view, options::report);
+            }
+        });
+        if (saved != null && !view.hasSameSecrets(saved)) {
+            saver.flush();
+        }
+        saved = view;
+    }
+
+    private List<String> whose() {
+        return List.of(owner.environmentLabel(), owner.project(), owner.subject());
     }
 
     /** The text of an error goes into the given field. */
@@ -297,6 +317,7 @@ public final class ConfigFeed implements AutoCloseable {
     @Override
     public void close() {
         subscription.close();
+        saver.close();
         feeds.remove(this);
     }
 }

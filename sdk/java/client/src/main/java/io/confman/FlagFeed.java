@@ -119,13 +119,14 @@ final class FlagFeed {
                 kept.clear();
             }
             kept.drop(changed);
-            // A new connection may have another key.
-            boolean differs = message.path("full").asBoolean() || !changed.isEmpty();
             known = new State(next, false);
             state = known;
-            unsaved = unsaved || differs;
+            unsaved = true; // Even without a change, a new connection may have another key.
         }
-        save();
+        // The upkeep combines the changes of a large set.
+        if (message.path("full").asBoolean() || Saver.pauseMs(next.roughSize()) == 0) {
+            save();
+        }
         misses = 0;
         setStatus(FlagStatus.READY);
         if (!news.isEmpty()) {
@@ -168,6 +169,7 @@ final class FlagFeed {
         // Another member may still send the flags that are in use.
         if (error.status() == 403 && !state.remote()
                 && (state.set() == null || subscription.triedAll())) {
+            subscription.forgetDigest();
             synchronized (kept) {
                 known = new State(null, true);
                 state = known;

@@ -14,15 +14,15 @@ import java.util.function.Function;
 
 /** The compiled flags of an environment at one revision. Immutable. */
 final class FlagSet {
-    static final FlagSet EMPTY = new FlagSet(Json.object(), Map.of());
+    static final FlagSet EMPTY = new FlagSet(Json.object(), new Layered<>());
     private static final int DEPTH_MAX = 8;
 
     private final JsonNode shared;
-    private final Map<String, Flag> flags;
+    private final Layered<Flag> flags;
 
     private record Flag(JsonNode source, Rules.Rule rule, Evaluation[] results, LongAdder count) { }
 
-    private FlagSet(JsonNode shared, Map<String, Flag> flags) {
+    private FlagSet(JsonNode shared, Layered<Flag> flags) {
         this.shared = shared;
         this.flags = flags;
     }
@@ -34,12 +34,12 @@ final class FlagSet {
                 : message.path("shared").isObject() ? message.get("shared") : Json.object();
         boolean sameShared = nextShared.equals(shared);
         Rules rules = new Rules(nextShared);
-        Map<String, Flag> next = full ? new HashMap<>() : new HashMap<>(flags);
+        Map<String, Flag> next = new HashMap<>();
         for (JsonNode source : message.path("flags")) {
             String name = source.path("name").asText();
             Flag old = flags.get(name);
             if (source.path("deleted").asBoolean()) {
-                next.remove(name);
+                next.put(name, null);
             } else if (old != null && old.source().equals(source)
                     && (sameShared || !source.path("rule").toString().contains("\"shared\""))) {
                 next.put(name, old);
@@ -51,27 +51,28 @@ final class FlagSet {
                         results.toArray(Evaluation[]::new), counters.apply(name)));
             }
         }
-        return new FlagSet(nextShared, next);
+        return new FlagSet(nextShared, (full ? EMPTY.flags : flags).with(next));
     }
 
     /** Returns a message from which {@link #apply} makes this set again. */
     ObjectNode toJson() {
         ObjectNode message = Json.object().put("full", true).set("shared", shared);
         ArrayNode sources = message.putArray("flags");
-        flags.values().forEach(flag -> sources.add(flag.source()));
+        flags.forEach((name, flag) -> sources.add(flag.source()));
         return message;
     }
 
     /** Returns the flags that {@link #apply} has added, compiled again or deleted. */
     Set<String> differences(FlagSet before) {
-        Set<String> names = new TreeSet<>(flags.keySet());
-        names.addAll(before.flags.keySet());
-        names.removeIf(name -> flags.get(name) == before.flags.get(name));
-        return names;
+        return new TreeSet<>(flags.changesSince(before.flags));
+    }
+
+    int roughSize() {
+        return flags.roughSize();
     }
 
     boolean has(String name) {
-        return flags.containsKey(name);
+        return flags.get(name) != null;
     }
 
     /** Evaluates and counts a flag. Returns null if there is none, or throws {@link GiveUp}. */

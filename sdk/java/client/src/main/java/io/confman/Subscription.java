@@ -40,6 +40,8 @@ final class Subscription {
     private boolean resumed;
     private volatile boolean overLimit;
     private volatile boolean sealed;
+    /** The server's name for all that was delivered; null if there is none. */
+    private volatile String digest;
 
     private static final class Connection {
         private String endpoint;
@@ -51,6 +53,7 @@ final class Subscription {
         private boolean delivered;
         private boolean leaderless;
         private String token;
+        private String digest;
         /** Whether it has replaced a working connection, to use another token. */
         private boolean resumes;
         /** The parts so far of a message that has {@code more}. */
@@ -119,6 +122,7 @@ final class Subscription {
                         reportOnce(e);
                     }
                 } catch (RuntimeException | Error e) {
+                    forgetDigest();
                     drop(0, true);
                     reportOnce(new ConfmanException(Kind.UNAVAILABLE,
                             "a message could not be handled: " + e.getClass().getName()));
@@ -162,6 +166,11 @@ final class Subscription {
         next.resumes = true;
         connection = next;
         old.events.close();
+    }
+
+    /** Makes the next connection deliver everything. */
+    void forgetDigest() {
+        digest = null;
     }
 
     /** Returns whether the last message was the first after a change of the token. */
@@ -228,6 +237,7 @@ final class Subscription {
             try {
                 JsonNode message = read(current);
                 if (message != null && !isClosed()) {
+                    checkDigest(current, message);
                     resumed = current.resumes && !current.delivered;
                     current.delivered = true;
                     live = true;
@@ -247,6 +257,15 @@ final class Subscription {
         }
     }
 
+    /** The replaced connection may have delivered a change after this one has sent its digest. */
+    private void checkDigest(Connection current, JsonNode message) {
+        if (!current.delivered && current.digest != null && !current.digest.equals(digest)
+                && !message.path("full").asBoolean()) {
+            throw new ConfmanException(Kind.UNAVAILABLE, "a change has crossed the new connection");
+        }
+        digest = message.path("digest").textValue();
+    }
+
     /** Reads one event. Returns null unless it completes a wanted message. */
     private JsonNode read(Connection current) {
         long ageMs = (System.nanoTime() - current.openedNanos) / 1_000_000;
@@ -258,6 +277,7 @@ final class Subscription {
         }
         ObjectNode whole = current.parts != null ? current.parts : (ObjectNode) message;
         if (whole != message) {
+            whole.set("digest", message.get("digest"));
             message.path("flags").forEach(whole.withArrayProperty("flags")::add);
             message.path("shared").properties().forEach(rule ->
                     whole.withObjectProperty("shared").set(rule.getKey(), rule.getValue()));
@@ -289,10 +309,15 @@ final class Subscription {
     private Connection open(String member) {
         retryAfterMs = 0;
         overLimit = false;
-        Transport.Response response =
-                transport.get(member, "/v1/subscribe?" + query.get(), identity);
+        String sent = digest;
+        Transport.Response response = transport.get(member, "/v1/subscribe?" + query.get()
+                + (sent == null ? "" : "&digest=" + Identity.encode(sent)), identity);
         if (response.status() != 200) {
             Transport.Reply reply = transport.read(member, response);
+            if (sent != null && response.status() == 400) { // release 0.4 has no digests
+                forgetDigest();
+                return open(member);
+            }
             retryAfterMs = reply.retryAfterMs();
             sealed |= reply.body().path("code").asText().equals("sealed");
             boolean old = reply.body().path("detail").asText()
@@ -301,6 +326,7 @@ final class Subscription {
         }
         Connection opened = new Connection();
         opened.endpoint = member;
+        opened.digest = sent;
         opened.token = response.token();
         opened.events = new EventStream(member, response.body());
         opened.openedNanos = System.nanoTime();

@@ -1,20 +1,21 @@
 package io.confman;
 
+import com.fasterxml.jackson.databind.JavaType;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.BinaryNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import io.confman.ConfmanException.Kind;
 import java.util.ArrayList;
 import java.util.Base64;
-import java.util.Collection;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
-import java.util.SortedMap;
-import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.function.Function;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
 
 /** The resolved configs below a prefix at one revision. Immutable. */
 public final class View {
@@ -23,37 +24,30 @@ public final class View {
 
     private final String prefix;
     private final long revision;
-    private final SortedMap<String, JsonNode> items;
+    private final ConfigNode root;
 
-    private View(String prefix, long revision, SortedMap<String, JsonNode> items) {
+    private View(String prefix, long revision, ConfigNode root) {
         this.prefix = prefix;
         this.revision = revision;
-        this.items = items;
+        this.root = root;
     }
 
     /** Returns the view without configs, at revision 0. */
     public static View empty(String prefix) {
         boolean complete = prefix.isEmpty() || prefix.endsWith("/");
-        return new View(complete ? prefix : prefix + "/", 0, new TreeMap<>());
+        return new View(complete ? prefix : prefix + "/", 0, ConfigNode.EMPTY);
     }
 
     /** Returns the state after a message of type view. */
     View apply(JsonNode message) {
-        SortedMap<String, JsonNode> next =
-                message.path("full").asBoolean() ? new TreeMap<>() : new TreeMap<>(items);
-        for (JsonNode item : message.path("configs")) {
-            if (item.path("deleted").asBoolean()) {
-                next.remove(item.path("key").asText());
-            } else {
-                next.put(item.path("key").asText(), item);
-            }
-        }
-        return new View(prefix, message.path("revision").asLong(), next);
+        ConfigNode old = message.path("full").asBoolean() ? ConfigNode.EMPTY : root;
+        return new View(prefix, message.path("revision").asLong(),
+                old.with(message.path("configs"), 0));
     }
 
     /** A server may name the project, and so the prefix, only after the subscription has begun. */
     View withPrefix(String resolved) {
-        return new View(resolved, revision, items);
+        return new View(resolved, revision, root);
     }
 
     public String prefix() {
@@ -64,27 +58,49 @@ public final class View {
         return revision;
     }
 
-    Collection<JsonNode> items() {
-        return items.values();
+    int size() {
+        return root.size();
+    }
+
+    List<JsonNode> items() {
+        return root.items();
+    }
+
+    /** Returns the keys of the configs that only one view has, or whose given part differs. */
+    private Set<String> differences(View other, Function<JsonNode, Object> part) {
+        Set<String> keys = new TreeSet<>();
+        root.compare(other.root, (ours, theirs) -> {
+            if (ours == null || theirs == null || !part.apply(ours).equals(part.apply(theirs))) {
+                keys.add(ConfigNode.keyOf(ours != null ? ours : theirs));
+            }
+        });
+        return keys;
     }
 
     boolean hasSameItems(View other) {
-        return items.equals(other.items);
+        return differences(other, item -> item).isEmpty();
     }
 
-    /** Returns the keys of the configs that only one view has, or whose values differ. */
+    /** Throws as {@link #tree} does. */
+    boolean hasSameValues(View other) {
+        root.check();
+        return differences(other, item -> item.has("value") ? valueOf(item) : item).isEmpty();
+    }
+
+    boolean hasSameSecrets(View other) {
+        List<JsonNode> changed = new ArrayList<>();
+        root.compare(other.root, (ours, theirs) -> Collections.addAll(changed, ours, theirs));
+        return changed.stream().noneMatch(item -> item != null && item.path("secret").asBoolean());
+    }
+
     Set<String> changedKeys(View other) {
-        Set<String> keys = new TreeSet<>(items.keySet());
-        keys.addAll(other.items.keySet());
-        keys.removeIf(key -> items.containsKey(key) && other.items.containsKey(key)
-                && items.get(key).path("value").equals(other.items.get(key).path("value")));
-        return keys;
+        return differences(other, item -> item.path("value"));
     }
 
     Set<String> unresolvedKeys() {
-        Set<String> keys = new TreeSet<>(items.keySet());
-        keys.removeIf(key -> !items.get(key).has("unresolved"));
-        return keys;
+        return root.faults() == 0 ? Set.of() : items().stream()
+                .filter(item -> item.has("unresolved")).map(ConfigNode::keyOf)
+                .collect(Collectors.toSet());
     }
 
     /** Returns the keys of the secrets that are missing because this view is from a cache file. */
@@ -99,32 +115,15 @@ public final class View {
      * @throws ConfmanException if a config is unresolved, or a key is both a value and a folder
      */
     public ObjectNode tree() {
-        ObjectNode root = Json.object();
-        // A key sorts before the longer keys below it, so these win.
-        items.forEach((key, item) -> {
-            if (item.has("value") || item.has("unresolved")) {
-                insert(root, key, valueOf(item));
-            }
-        });
-        return root;
+        return tree(null);
     }
 
-    private void insert(ObjectNode root, String key, JsonNode value) {
-        ObjectNode folder = root;
-        int start = prefix.length();
-        for (int slash = key.indexOf('/', start); slash >= 0; slash = key.indexOf('/', start)) {
-            String name = key.substring(start, slash);
-            if (folder.get(name) instanceof ObjectNode existing) {
-                folder = existing;
-            } else if (folder.has(name) && items.containsKey(key.substring(0, slash))) {
-                throw new ConfmanException(Kind.REFUSED, key.substring(0, slash) + " is a value, "
-                        + "but " + key + " makes it a folder; delete or rename one of them");
-            } else {
-                folder = folder.putObject(name);
-            }
-            start = slash + 1;
-        }
-        folder.set(key.substring(start), value);
+    /** Leaves out the configs that the type cannot read. */
+    ObjectNode tree(JavaType type) {
+        root.check();
+        ConfigNode top = prefix.isEmpty() ? root
+                : root.at(prefix.substring(0, prefix.length() - 1));
+        return (ObjectNode) top.value(Json.object(), type);
     }
 
     static JsonNode valueOf(JsonNode item) {
@@ -160,12 +159,13 @@ public final class View {
 
     private List<String> secretsFor(String text) {
         List<String> secrets = new ArrayList<>();
-        for (JsonNode item : items()) {
+        List<JsonNode> items = items();
+        for (JsonNode item : items) {
             if (item.path("secret").asBoolean()) {
                 collectTexts(item.path("value"), secrets);
             }
         }
-        String keys = String.join("\n", items.keySet());
+        String keys = items.stream().map(ConfigNode::keyOf).collect(Collectors.joining("\n"));
         String all = String.join("\n", secrets);
         String lowerCase = all.toLowerCase(Locale.ROOT);
         NOT_A_WORD.splitAsStream(text + "\n" + all)

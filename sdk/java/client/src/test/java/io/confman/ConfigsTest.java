@@ -5,14 +5,23 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.annotation.JsonAlias;
+import com.fasterxml.jackson.annotation.JsonProperty;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.IOException;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Random;
+import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Assertions;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
@@ -113,6 +122,93 @@ class ConfigsTest {
                 Binder.bind(view, Map.class));
         assertEquals("a", apply(view, false, "{'key':'app/db/host','deleted':true}")
                 .tree().at("/db/host").asText());
+    }
+
+    record Part(Optional<Object> a, Optional<Object> b) { }
+
+    record Whole(Optional<Object> a, Optional<Part> c, @JsonProperty("d") Optional<Part> e) { }
+
+    record Aliased(@JsonAlias("b") Optional<Object> a) { }
+
+    /** Nests all configs in the order of their keys. Returns null for a conflict. */
+    private static ObjectNode nestAll(SortedMap<String, String> model) {
+        ObjectNode root = Json.object();
+        for (String key : model.keySet()) {
+            ObjectNode folder = root;
+            int start = "app/".length();
+            for (int slash; (slash = key.indexOf('/', start)) >= 0; start = slash + 1) {
+                String name = key.substring(start, slash);
+                if (folder.get(name) instanceof ObjectNode existing) {
+                    folder = existing;
+                } else if (model.containsKey(key.substring(0, slash))) {
+                    return null;
+                } else {
+                    folder = folder.putObject(name);
+                }
+            }
+            folder.set(key.substring(start), Json.parse(
+                    model.get(key).replace('\'', '"').getBytes(StandardCharsets.UTF_8)));
+        }
+        return root;
+    }
+
+    private static Object outcome(View view, Class<?> type) {
+        try {
+            return Binder.bind(view, type);
+        } catch (ConfmanException e) {
+            return e.kind();
+        }
+    }
+
+    @Test
+    void changesGiveTheSameAsAFullBinding() {
+        List<String> names = List.of("a", "a-", "b", "c", "c", "d", "D_", "x");
+        List<String> values = List.of("{}", "{'a':1}", "{'b':{'a':2},'d':3}", "{'c':{}}", "4");
+        Random random = new Random(1);
+        for (int round = 0; round < 60; round++) {
+            View view = view("");
+            SortedMap<String, String> model = new TreeMap<>();
+            for (int step = 0; step < 20; step++) {
+                boolean deletes = !model.isEmpty() && random.nextInt(3) == 0;
+                String key = deletes ? List.copyOf(model.keySet()).get(random.nextInt(model.size()))
+                        : "app/" + String.join("/", random.ints(1 + random.nextInt(3), 0,
+                                names.size()).mapToObj(names::get).toList());
+                String value = values.get(random.nextInt(values.size()));
+                boolean differs = deletes ? model.remove(key) != null
+                        : !value.equals(model.put(key, value));
+                View before = view;
+                view = apply(view, false,
+                        "{'key':'" + key + "','deleted':" + deletes + ",'value':" + value + "}");
+                assertEquals(differs ? Set.of(key) : Set.of(), view.changedKeys(before));
+                ObjectNode all = nestAll(model);
+                if (all == null) {
+                    assertFails("makes it a folder", view::tree);
+                    continue;
+                }
+                assertEquals(all.toString(), view.tree().toString());
+                // A config's own JSON object is never pruned.
+                View whole = view(String.join(",", all.properties().stream().map(field ->
+                        "{'key':'app/" + field.getKey() + "','value':" + field.getValue() + "}")
+                        .toList()));
+                assertEquals(outcome(whole, Whole.class), outcome(view, Whole.class));
+            }
+        }
+    }
+
+    @Test
+    void bindingReadsOnlyWhatARecordCanHold() {
+        View view = view("{'key':'app/b','value':1},{'key':'app/x','value':2}");
+        assertEquals("{\"b\":1}", view.tree(Json.MAPPER.constructType(Part.class)).toString());
+        assertEquals(view.tree(), view.tree(Json.MAPPER.constructType(Aliased.class)));
+    }
+
+    @Test
+    void combinesTheWritesOfALargeCache() {
+        Saver saver = new Saver();
+        List<Integer> written = new ArrayList<>();
+        IntStream.range(0, 100).forEach(i -> saver.submit(10_000, () -> written.add(i)));
+        saver.close();
+        assertTrue(written.size() < 10 && written.contains(0) && written.contains(99));
     }
 
     @Test
