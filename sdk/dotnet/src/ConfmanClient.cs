@@ -265,7 +265,8 @@ public sealed partial class ConfmanClient : IAsyncDisposable, IDisposable
         }
     }
 
-    internal ConfigItem[] SeenConfigs() => [.. Parts<ConfigFeed>().SelectMany(feed => feed.Seen)];
+    internal IEnumerable<ConfigItem> SeenConfigs() =>
+        Array.ConvertAll(Parts<ConfigFeed>(), feed => feed.Seen).SelectMany(items => items);
 
     internal void Forget(IAsyncDisposable part)
     {

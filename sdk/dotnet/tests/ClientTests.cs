@@ -32,6 +32,66 @@ internal static class ClientTests
         Equal((config.Value.Ratio, changes), (2.5, 2));
     }
 
+    public static void ChangesGiveTheSameAsAFullBuild()
+    {
+        string[] names = ["a", "a-", "A", "b", "a:b", "2", "10", "c"];
+        string[] values = ["{}", """{"a":1}""", """{"b":{"a":2},"c":[3]}""", "4", "null"];
+        var random = new Random(1);
+        static string Dump(ConfigSet set, string? path) => string.Join(' ',
+            set.GetChildKeys([], path).Select(name => path is null ? name : $"{path}:{name}")
+                .Select(key => $"{key}={(set.TryGet(key, out string? text) ? text : "-")}"
+                    + $"({Dump(set, key)})"));
+        static ConfigSet? Try(Func<ConfigSet> build)
+        {
+            try
+            {
+                return build();
+            }
+            catch (ConfmanException)
+            {
+                return null;
+            }
+        }
+
+        for (int round = 0; round < 60; round++)
+        {
+            var (set, items) = (new ConfigSet("app/"), ConfigItem.None);
+            List<string> changed = [];
+            for (int step = 0; step < 30; step++)
+            {
+                bool deletes = items.Count > 0 && random.Next(5) < (changed.Count > 0 ? 4 : 1);
+                var item = deletes ? items[random.Next(items.Count)]
+                    : new("app/" + string.Join('/', random.GetItems(names, 1 + random.Next(3))),
+                        Json.Parse(values[random.Next(values.Length)]), false, null);
+                items = deletes ? items.Remove(item) : items.Remove(item).Add(item);
+                changed.Add(item.Key);
+                string before = Dump(set, null);
+                var next = Try(() => new(set, items, changed));
+                var full = Try(() => new(new("app/"), items, items.Select(each => each.Key)));
+                Equal(next is null, full is null);
+                Equal(Dump(set, null), before);
+                if (next is not null)
+                {
+                    Equal((Dump(next, null), next.HasValuesOf(full!)), (Dump(full!, null), true));
+                    Equal(next.HasValuesOf(set), full!.HasValuesOf(set));
+                    (set, changed) = (next, []);
+                }
+            }
+        }
+    }
+
+    public static void WritesOfALargeCacheAreCombined()
+    {
+        var saver = new Saver();
+        List<int> written = [];
+        foreach (int i in Enumerable.Range(0, 100))
+        {
+            saver.Submit(10_000, () => written.Add(i));
+        }
+        saver.Flush();
+        Equal((written.Count < 10, written[0], written[^1]), (true, 0, 99));
+    }
+
     public static async Task ValidatorAndListenerReject()
     {
         await using var fake = new FakeConfman();

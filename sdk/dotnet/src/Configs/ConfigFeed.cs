@@ -1,3 +1,4 @@
+using System.Collections.Immutable;
 using System.Reflection;
 using System.Security.Cryptography;
 using System.Text;
@@ -14,15 +15,19 @@ namespace Confman;
 internal sealed class ConfigFeed : Subscription
 {
     private readonly SemaphoreSlim _turn = new(1);
-    private readonly SortedDictionary<string, ConfigItem> _server = new(StringComparer.Ordinal);
+    private readonly Saver _saver = new();
+    private readonly HashSet<string> _changedSinceBuilt = [];
     private readonly string _prefix;
     private readonly Action<ConfigSet> _apply;
     private readonly ConfigCache? _cache;
     private bool _isHeld;
     private long? _serverRevision;
     private long _runningRevision;
-    private volatile ConfigItem[] _offered = [];
-    private volatile ConfigItem[]? _running;
+    private ImmutableSortedSet<ConfigItem> _server = ConfigItem.None;
+    private ConfigSet? _built; // The last usable state of the server, as the application gets it.
+    private bool _isSaveUrgent; // The cache files may have a secret that is no longer current.
+    private volatile ImmutableSortedSet<ConfigItem> _offered = ConfigItem.None;
+    private volatile ImmutableSortedSet<ConfigItem>? _running;
     private volatile ConfmanException? _refusal;
     private ConfmanException? _outageAtStart;
 
@@ -51,7 +56,7 @@ internal sealed class ConfigFeed : Subscription
     }
 
     /// <summary>The configs that the application may have seen last.</summary>
-    public IEnumerable<ConfigItem> Seen => [.. _offered, .. _running ?? []];
+    public IEnumerable<ConfigItem> Seen => _offered.Concat(_running ?? ConfigItem.None);
 
     public bool IsStale => Settings.StrictReads && Outage > Settings.Timeout;
 
@@ -103,19 +108,7 @@ internal sealed class ConfigFeed : Subscription
         ConfmanException? unsent = null;
         try
         {
-            if (message.IsTrue("full"))
-            {
-                _server.Clear();
-            }
-            foreach (var config in message.Items("configs"))
-            {
-                var item = ConfigItem.From(config);
-                _server[item.Key] = item;
-                if (config.IsTrue("deleted"))
-                {
-                    _server.Remove(item.Key);
-                }
-            }
+            Receive(message);
             _serverRevision = message.Integer("revision") ?? 0;
             unsent = await OfferAsync(_serverRevision.Value);
             MarkStarted();
@@ -137,11 +130,18 @@ internal sealed class ConfigFeed : Subscription
     protected override void StartOffline(ConfmanException cause) =>
         StartFromCache(_outageAtStart = cause);
 
+    protected override Task OnClosedAsync()
+    {
+        _saver.Flush();
+        return Task.CompletedTask;
+    }
+
     private static string Describe(Owner owner, string prefix) =>
         (Owner.PrefixIn(owner.Project, prefix) is { Length: > 0 } known ? $"prefix \"{known}\""
             : "the configs") + $" in {owner.EnvironmentName}";
 
-    private static string ChangedKeys(ConfigItem[] before, ConfigItem[] after) =>
+    private static string ChangedKeys(
+        IEnumerable<ConfigItem> before, IEnumerable<ConfigItem> after) =>
         string.Join(", ", before.Concat(after).GroupBy(item => item.Key)
             .Where(group => group.ToArray() is not [var old, var now] || !old.HasValueOf(now))
             .Select(group => group.Key).Order(StringComparer.Ordinal));
@@ -157,14 +157,75 @@ internal sealed class ConfigFeed : Subscription
         _ => [e],
     };
 
+    private void Receive(JsonElement message)
+    {
+        if (message.IsTrue("full"))
+        {
+            (_server, _built, _isSaveUrgent) = (ConfigItem.None, null, true);
+        }
+        var items = _server.ToBuilder();
+        List<ConfigItem> unresolved = [];
+        foreach (var config in message.Items("configs"))
+        {
+            var item = ConfigItem.From(config);
+            _isSaveUrgent |=
+                item.IsSecret || (items.TryGetValue(item, out var old) && old.IsSecret);
+            _changedSinceBuilt.Add(item.Key);
+            items.Remove(item);
+            if (!config.IsTrue("deleted") && items.Add(item) && item.Unresolved is not null)
+            {
+                unresolved.Add(item);
+            }
+        }
+        _server = items.ToImmutable();
+        if (unresolved.Count > 0)
+        {
+            _saver.Flush(); // A later write would bring a withdrawn secret back.
+            _cache?.ForgetWithdrawn([.. unresolved]);
+        }
+    }
+
+    private ConfigSet Build(ImmutableSortedSet<ConfigItem> items)
+    {
+        string prefix = Owner.PrefixIn(Settings.Owner.Project, _prefix);
+        var built = items == _server && _built?.Prefix == prefix
+            ? new ConfigSet(_built, items, _changedSinceBuilt)
+            : new ConfigSet(new(prefix), items, items.Select(item => item.Key));
+        if (items == _server)
+        {
+            _built = built;
+            _changedSinceBuilt.Clear();
+            _changedSinceBuilt.TrimExcess();
+        }
+        return built;
+    }
+
+    private void Save(ConfigCache cache, ImmutableSortedSet<ConfigItem> items, long revision)
+    {
+        var owner = Settings.Owner;
+        var whose = (owner.EnvironmentLabel, owner.Project, owner.Subject);
+        _saver.Submit(items.Count, () =>
+        {
+            // The file must not name a key that came meanwhile.
+            if (whose == (owner.EnvironmentLabel, owner.Project, owner.Subject))
+            {
+                cache.Write([.. items], revision);
+            }
+        });
+        if (_isSaveUrgent)
+        {
+            _isSaveUrgent = false;
+            _saver.Flush();
+        }
+    }
+
     /// <summary>
     /// Applies and acknowledges the server's state. Returns why the acknowledgement has failed, and
     /// throws if the application has no state to run with.
     /// </summary>
     private async Task<ConfmanException?> OfferAsync(long revision)
     {
-        ConfigItem[] items = [.. _server.Values];
-        _cache?.ForgetWithdrawn(items);
+        var items = _server;
         // A change of the token must not repeat a refusal to the application.
         bool isRepeated = IsResuming && _refusal is not null && ChangedKeys(_offered, items) == "";
         var refusal = _refusal = isRepeated ? _refusal : TryApply(items, revision);
@@ -172,9 +233,9 @@ internal sealed class ConfigFeed : Subscription
         {
             return null;
         }
-        if (refusal is null)
+        if (refusal is null && _cache is not null)
         {
-            _cache?.Write(items, revision);
+            Save(_cache, items, revision);
         }
         var unsent = await AcknowledgeAsync(revision, refusal);
         if (refusal is null || isRepeated)
@@ -215,14 +276,14 @@ internal sealed class ConfigFeed : Subscription
     }
 
     /// <summary>Makes the items the running state, or changes nothing and returns why.</summary>
-    private ConfmanException? TryApply(ConfigItem[] items, long revision)
+    private ConfmanException? TryApply(ImmutableSortedSet<ConfigItem> items, long revision)
     {
         _offered = items;
         // A validator may quote a secret of another prefix, even one that changes meanwhile.
         var before = Client.SeenConfigs();
         try
         {
-            _apply(new ConfigSet(Owner.PrefixIn(Settings.Owner.Project, _prefix), items));
+            _apply(Build(items));
         }
         catch (Exception e)
         {
@@ -253,7 +314,7 @@ internal sealed class ConfigFeed : Subscription
         {
             var (items, revision) = _cache.Read(WasSealed, ref note);
             var offered = _offered;
-            var refusal = TryApply(items, revision);
+            var refusal = TryApply(ConfigItem.None.Union(items), revision);
             _offered = offered;
             if (refusal is not null)
             {

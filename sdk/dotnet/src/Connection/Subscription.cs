@@ -25,6 +25,7 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     private volatile Mailbox? _mailbox;
     private volatile TaskCompletionSource _interrupt = new();
     private volatile bool _isClosing;
+    private string? _digest; // The server's name for all that was handled.
     private long _lostAt = Stopwatch.GetTimestamp();
 
     // These describe the current outage, and are reset when a message has been handled.
@@ -247,7 +248,8 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     private async Task<(ConfmanException? Failure, TimeSpan? Delay)> ConnectAsync(int index)
     {
         var endpoint = client.Transport.Endpoints[index];
-        var request = new Request("/v1/subscribe" + Query) { Slot = Slot };
+        string digest = _digest is null ? "" : "&digest=" + Uri.EscapeDataString(_digest);
+        var request = new Request("/v1/subscribe" + Query + digest) { Slot = Slot };
         var interrupt = _interrupt = new(TaskCreationOptions.RunContinuationsAsynchronously);
         var limit = Settings.Timeout;
         using var ended = Background.Limit(limit, _stop.Token);
@@ -288,6 +290,11 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
             IsResuming = true;
             return (null, null);
         }
+        catch (ConfmanException e) when (e.Status == 400 && digest != "")
+        {
+            _digest = null; // Release 0.4 has no digests.
+            return (null, null);
+        }
         catch (ConfmanException e)
         {
             bool isOld = e.Message.Contains("unknown query parameter")
@@ -312,7 +319,9 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     {
         client.Transport.Preferred = index; // Requests then leave a member that is cut off, too.
         Volatile.Write(ref _lostAt, 0);
+        _digest = null;
         await HandleAsync(message);
+        _digest = message.Text("digest");
         (_failures, _reported, _wasDenied, IsResuming) = (0, null, false, false);
         _causes.Clear();
     }

@@ -128,7 +128,7 @@ public sealed class ConfmanFlags
                 : FlagResult.Failed(name, FlagSource.Local, "PROVIDER_NOT_READY",
                     "no server has sent the flags yet");
         }
-        if (set.Flags.TryGetValue(name, out var flag))
+        if (set.Flags[name] is { } flag)
         {
             return set.TryEvaluate(flag, context);
         }
@@ -170,7 +170,7 @@ public sealed class ConfmanFlags
         var settings = _client.Settings;
         var request = new Request("/ofrep/v1/evaluate/flags/" + Uri.EscapeDataString(name)
             + Request.Query(("environment", settings.Environment)), Json.Write(new { context }));
-        var asked = Feed.Set?.Flags.GetValueOrDefault(name);
+        var asked = Feed.Set?.Flags[name];
         JsonElement answer;
         try
         {
@@ -196,7 +196,7 @@ public sealed class ConfmanFlags
             WarnOnce(refusal);
             return refusal;
         }
-        if (asked == Feed.Set?.Flags.GetValueOrDefault(name)) // Otherwise it may be outdated.
+        if (asked == Feed.Set?.Flags[name]) // Otherwise it may be outdated.
         {
             Feed.Keep(new(name, KeptResults.Digest(context), answer));
         }

@@ -63,7 +63,7 @@ internal sealed class FlagFeed : Subscription
 
     /// <summary>Adds the project to a short name, unless a flag has exactly that name.</summary>
     public string FullName(string name) => Settings.Owner.Project is not { Length: > 0 } project
-        || (_set?.Flags.ContainsKey(name) ?? name.Contains('.'))
+        || (_set is { } set ? set.Flags[name] is not null : name.Contains('.'))
         || (name.StartsWith(project, StringComparison.Ordinal)
             && name.AsSpan(project.Length) is ['.', ..]) ? name : $"{project}.{name}";
 
@@ -92,21 +92,28 @@ internal sealed class FlagFeed : Subscription
         _ = _cacheFailure.Value; // Its kept results are still good for the flags that are the same.
         var (old, wasLocal) = (_latest, _set is not null);
         var next = _latest = Merge(old, _parts);
-        _isUnsaved |= _parts[0].IsTrue("full"); // A new connection may have another key.
+        bool isFull = _parts[0].IsTrue("full");
         _parts.Clear();
         Environment = message.Text("environment") ?? Environment;
-        bool areAllChanged = old is null || !next.HasSharedRulesOf(old);
-        HashSet<string> changed = [.. next.Flags.Keys.Union(old?.Flags.Keys.AsEnumerable() ?? [])
-            .Where(name => areAllChanged
-                || old!.Flags.GetValueOrDefault(name) != next.Flags.GetValueOrDefault(name))];
+        var all = next.Flags.Entries.Select(entry => entry.Key);
+        HashSet<string> changed = [.. next.Flags.ChangesSince(old?.Flags ?? new())];
+        if (old is not null && !next.HasSharedRulesOf(old))
+        {
+            changed.UnionWith(all);
+        }
         (_set, _isRemote, _isUnreachable) = (next, false, false);
-        Kept.Drop(name => changed.Contains(name) || !next.Flags.ContainsKey(name));
+        Kept.Drop(name => changed.Contains(name) || next.Flags[name] is null);
+        _isUnsaved = true; // Even without a change, a new connection may have another key.
         if (changed.Count > 0 || !wasLocal)
         {
-            Save();
+            // The chores combine the changes of a large set.
+            if (isFull || Saver.Pause(next.Flags.RoughCount) == TimeSpan.Zero)
+            {
+                Save();
+            }
             if (Started.IsCompleted)
             {
-                _onChange([.. wasLocal ? changed : changed.Union(next.Flags.Keys)]);
+                _onChange([.. wasLocal ? changed : changed.Union(all)]);
             }
         }
         MarkStarted();
@@ -161,25 +168,26 @@ internal sealed class FlagFeed : Subscription
     private FlagSet Merge(FlagSet? old, List<JsonElement> messages)
     {
         var kept = messages[0].IsTrue("full") ? null : old;
-        Dictionary<string, CompiledFlag> flags = kept is null ? [] : new(kept.Flags);
-        Dictionary<string, JsonElement> shared = kept is null ? [] : new(kept.SharedSources);
-        foreach (var rule in messages.SelectMany(message => message.Members("shared")))
+        Dictionary<string, CompiledFlag?> flags = [];
+        var shared = kept?.SharedSources ?? [];
+        if (messages.SelectMany(message => message.Members("shared")).ToArray() is [_, ..] rules)
         {
-            shared[rule.Name] = rule.Value.Clone();
+            shared = new(shared);
+            Array.ForEach(rules, rule => shared[rule.Name] = rule.Value.Clone());
         }
         foreach (var source in messages.SelectMany(message => message.Items("flags")))
         {
             string name = source.Text("name") ?? "";
             if (source.IsTrue("deleted"))
             {
-                flags.Remove(name);
+                flags[name] = null;
                 continue;
             }
-            flags[name] = old?.Flags.GetValueOrDefault(name) is { } flag
+            flags[name] = old?.Flags[name] is { } flag
                 && JsonElement.DeepEquals(flag.Source, source)
                 ? flag : new(name, source, CountOf(name));
         }
-        return new(flags, shared, Settings.Clock);
+        return new((kept?.Flags ?? new()).With(flags), shared, Settings.Clock, old);
     }
 
     private ConfmanException? ReadCache()
@@ -227,7 +235,7 @@ internal sealed class FlagFeed : Subscription
                     ["full"] = set is not null,
                     ["name"] = Environment,
                     ["shared"] = set?.SharedSources,
-                    ["flags"] = set?.Flags.Values.Select(flag => flag.Source),
+                    ["flags"] = set?.Flags.Entries.Select(entry => entry.Value.Source),
                     ["kept"] = Kept.ToArray(),
                 });
                 _isSaveFailing = false;

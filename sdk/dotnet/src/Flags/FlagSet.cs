@@ -32,15 +32,15 @@ internal sealed class CompiledFlag
 }
 
 /// <summary>The flags of one revision. It never changes, so it is read without a lock.</summary>
-internal sealed class FlagSet(Dictionary<string, CompiledFlag> flags,
-    Dictionary<string, JsonElement> shared, TimeProvider clock)
+internal sealed class FlagSet(Layered<CompiledFlag> flags,
+    Dictionary<string, JsonElement> shared, TimeProvider clock, FlagSet? old = null)
 {
     private const int MostNestedFlags = 8;
 
-    private readonly Dictionary<string, Rule> _shared =
-        shared.ToDictionary(rule => rule.Key, rule => Rules.Compile(rule.Value));
+    private readonly Dictionary<string, Rule> _shared = old?.SharedSources == shared ? old._shared
+        : shared.ToDictionary(rule => rule.Key, rule => Rules.Compile(rule.Value));
 
-    public Dictionary<string, CompiledFlag> Flags => flags;
+    public Layered<CompiledFlag> Flags => flags;
 
     public Dictionary<string, JsonElement> SharedSources => shared;
 
@@ -63,11 +63,12 @@ internal sealed class FlagSet(Dictionary<string, CompiledFlag> flags,
         && RuntimeHelpers.TryEnsureSufficientExecutionStack() ? rule : throw new GiveUpException();
 
     public string? VariantOf(string name, Scope scope) =>
-        scope.Depth + 1 < MostNestedFlags && flags.TryGetValue(name, out var flag)
+        scope.Depth + 1 < MostNestedFlags && flags[name] is { } flag
         && flag.Evaluate(new(scope.Context, scope.Context, this, scope.Depth + 1))
             is { ErrorCode: null } result ? result.Variant : throw new GiveUpException();
 
-    public bool HasSharedRulesOf(FlagSet other) => shared.Count == other.SharedSources.Count
-        && shared.All(rule => other.SharedSources.TryGetValue(rule.Key, out var source)
-            && JsonElement.DeepEquals(rule.Value, source));
+    public bool HasSharedRulesOf(FlagSet other) => shared == other.SharedSources
+        || (shared.Count == other.SharedSources.Count
+            && shared.All(rule => other.SharedSources.TryGetValue(rule.Key, out var source)
+                && JsonElement.DeepEquals(rule.Value, source)));
 }

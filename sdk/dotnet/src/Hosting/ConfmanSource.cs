@@ -11,7 +11,7 @@ internal sealed class ConfmanSource : IConfigurationSource
     private readonly Lock _lock = new();
     private readonly List<Provider> _providers = [];
     private readonly Lazy<bool> _start;
-    private volatile ConfigSet _published = new("", []);
+    private volatile ConfigSet _published = new("");
     private volatile HostLink? _host;
 
     public ConfmanSource(ConfmanClient client, string prefix, bool awaitsHost)

@@ -217,7 +217,7 @@ public sealed class ConfmanLock : IAsyncDisposable
         catch (Exception e)
         {
             _client.Report(new ConfmanException($"a listener of lock {_name} failed: "
-                + Redaction.Apply(e.GetBaseException().Message, _client.SeenConfigs())));
+                + Redaction.Apply(e.GetBaseException().Message, [.. _client.SeenConfigs()])));
         }
     }
 

@@ -11,7 +11,7 @@ internal sealed class OutcomeCounts(ConfmanClient client, Action startReporter)
 {
     private const int MostEarly = 1000, MostWarnings = 1000, Buckets = 64;
 
-    private static readonly FlagSet s_noFlags = new([], [], TimeProvider.System);
+    private static readonly FlagSet s_noFlags = new(new(), [], TimeProvider.System);
     private static readonly Func<string, ulong> s_hash = Hashes.Find("murmur3", null, null);
 
     private readonly ConcurrentDictionary<string, bool> _warned = new();
