@@ -322,6 +322,7 @@ struct confman {
     struct buf stream;    /* how it is called at the server, once that has said so; else empty */
     VEC(int64_t) leaving; /* subscriptions that are to be ended there */
     int64_t stream_at;    /* the revision that the server was at then */
+    bool takes_digest;    /* in a subscription */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels; /* X-Confman-Client */
@@ -404,34 +405,58 @@ void session_save_token_from_response_header(struct channel *k, const struct rpc
 
 /* ---- live copies ---- */
 
-/* A part of a copy that does not change; refs are under the lock. */
-struct part {
-    int refs;
+/* The memory that successive parts share. Only the client's thread adds to it. */
+struct part_store {
+    _Atomic int users;
     struct alloc alloc;
     struct arena arena;
-    int64_t revision;
-    struct item *items; /* of configs, sorted */
-    size_t n;
-    struct known *known; /* of flags, sorted */
-    const struct flag **flags;
-    size_t n_flags;
-    uint32_t *slots; /* a hash of the names; from 1 */
-    size_t slots_mask;
-    struct span shared;
+    size_t bytes;               /* of all entries that were ever added */
+    struct span shared;         /* of flags */
+    struct shared_rules *rules; /* compiled from it */
 };
-struct part *part_open(void); /* aborts like all allocation: to be caught */
+struct part_store *part_store_open(void); /* aborts like all allocation: to be caught */
+void part_store_close(struct part_store *s);
+
+struct part_flag {
+    struct known known;
+    const struct flag *flag; /* NULL if it cannot be compiled */
+    uint64_t hash;           /* of the name */
+};
+/* The configs or the flags of a copy at one moment; refs are under the lock. */
+struct part {
+    int refs;
+    struct part_store *store;
+    int64_t revision;
+    union part_entry {
+        const struct span *name; /* Both kinds begin with it. */
+        const struct item *item;
+        const struct part_flag *flag;
+    } * entries; /* sorted */
+    size_t n, bytes;
+    uint32_t *slots; /* of flags: a hash of the names; from 1 */
+    size_t slots_mask;
+};
 void part_close(struct part *p);
+/* The first place whose name is not below this one. */
+size_t part_place(const struct part *p, struct span name);
+struct item item_copy(const struct item *item, struct arena *arena);
 /* Items are copied, sorted, and of two with one key the later is left out. */
 struct part *part_configs(const struct item *items, size_t n, int64_t revision);
-void part_put(struct part *p, const struct item *item); /* room was made before */
-struct item item_copy(const struct item *item, struct arena *arena);
+/* The changes are sorted. An item without a version is deleted. old may be NULL. */
+struct part *part_change_configs(const struct part *old, const struct item *const *changes,
+                                 size_t n, int64_t revision);
+/* Copies of the entries in one array, to be freed; NULL: no memory. Their texts are the part's. */
+struct item *part_items(const struct part *p, size_t from, size_t to);
 struct part *part_flags(const struct known *known, size_t n, struct span shared, int64_t revision);
+/* The changes are sorted. A flag without json.data is deleted. */
+struct part *part_change_flags(const struct part *old, const struct known *changes, size_t n,
+                               int64_t revision);
 /* The place of a flag in p, or -1. */
 long part_flag(const struct part *p, struct span name);
 
 /* Its subscriptions. */
 enum { OF_CONFIGS, OF_FLAGS, OF_KINDS };
-enum { SCRATCHES = 8 };
+enum { SCRATCHES = 8, DIGEST_MAX = 64 };
 
 struct confman_copy {
     struct confman *client;
@@ -472,11 +497,15 @@ struct confman_copy {
     int64_t received_at;     /* the revision of the newest change that is not published yet, or 0 */
     int64_t held_until;      /* Nothing is published before both subscriptions have reached this. */
     bool watching, subscribed[OF_KINDS];
-    struct part *made; /* of configs, being made */
+    struct part_store *made; /* has the texts of `gathered` */
     VEC(struct item) gathered;
-    VEC(struct known) known; /* flags as heard, by name; names and texts are of alloc */
+    /* Flags that are not published yet, by name; names and texts are of alloc. After a load they
+     * are all flags, with `shared`; otherwise only the changed ones. */
+    VEC(struct known) known;
     struct span shared;
-    bool flags_changed;
+    bool flags_loaded;
+    /* The server's name for the published configs together with the gathered views, or "". */
+    char digest[DIGEST_MAX + 1];
     bool no_store;  /* what was read has a secret in it */
     bool rotated;   /* A secret has changed, so the next load counts as a change. */
     bool by_views;  /* Its configs come from a subscription with resolve. */

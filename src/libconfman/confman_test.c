@@ -1,3 +1,4 @@
+#include "base/prng.h"
 #include "base/test.h"
 #include "libconfman/confman_int.h"
 
@@ -68,14 +69,16 @@ TEST(confman_decodes_what_is_told)
     struct told_change x;
     begin();
     EXPECT(decode_told(SPAN("{\"type\":\"welcome\",\"revision\":4,\"stream\":\"ab\","
-                            "\"reconnect_ms\":9}"), &arena, &t));
+                            "\"reconnect_ms\":9}"),
+                       &arena, &t));
     EXPECT(t.kind == TOLD_WELCOME && t.revision == 4 && t.reconnect_ms == 9 && !t.has_id);
     EXPECT(span_is(t.stream, "ab"));
     EXPECT(decode_told(SPAN("{\"type\":\"changes\",\"id\":6,\"revision\":7,\"changes\":["
                             "{\"key\":\"k\",\"environment\":\"e\",\"deleted\":true},"
                             "{\"flag\":\"f\",\"definition\":{\"a\":1.50}},"
-                            "{\"flag\":\"f\",\"deleted\":true}," ITEM("1", "number")
-                            ",{\"flag\":\"f\"},{\"key\":\"k\"},1]}"), &arena, &t));
+                            "{\"flag\":\"f\",\"deleted\":true}," ITEM(
+                                "1", "number") ",{\"flag\":\"f\"},{\"key\":\"k\"},1]}"),
+                       &arena, &t));
     EXPECT(t.kind == TOLD_CHANGES && t.has_id && t.id == 6 && t.changes->n == 7);
     EXPECT(decode_change(&t.changes->items[0], &arena, &x) && x.gone && !x.flag);
     EXPECT(span_is(x.item.key, "k") && !x.item.version);
@@ -165,7 +168,7 @@ TEST(confman_parts)
                             { .key = SPAN("a"), .version = 1 },
                             { .key = SPAN("b"), .version = 2 } };
     struct part *p = part_configs(items, 3, 5);
-    EXPECT(p->n == 2 && span_is(p->items[0].key, "a") && p->revision == 5);
+    EXPECT(p->n == 2 && span_is(*p->entries[0].name, "a") && p->revision == 5);
     part_close(p);
     struct known known[100];
     char names[100][16];
@@ -175,14 +178,77 @@ TEST(confman_parts)
     }
     known[7].json = SPAN("{");
     p = part_flags(known, 100, SPAN("{\"$evaluators\":{}}"), 5);
-    for (int i = 0; i < 100; i++)
-        EXPECT(part_flag(p, known[i].name) == i && (p->flags[i] != NULL) == (i != 7));
+    for (int i = 0; i < 100; i++) {
+        long at = part_flag(p, known[i].name);
+        EXPECT(at >= 0 && span_equal(*p->entries[at].name, known[i].name));
+        EXPECT((p->entries[at].flag->flag != NULL) == (i != 7));
+    }
     EXPECT(part_flag(p, SPAN("f100")) == -1);
     part_close(p);
     p = part_flags(NULL, 0, SPAN_NONE, 5);
     EXPECT(part_flag(p, SPAN("f")) == -1);
     part_close(p);
     end();
+}
+
+enum { NAMES = 40 };
+static char model_names[NAMES][8];
+static const char *const definitions[] = { NULL, "{\"percentage\":5}", "{\"percentage\":60}", "{" };
+
+/* `model` has the index of each name's definition. */
+static bool parts_match(const struct part *configs, const struct part *flags, const int *model)
+{
+    size_t n = 0;
+    for (int i = 0; i < NAMES; i++) {
+        struct span name = span_text(model_names[i]);
+        if (part_flag(flags, name) != (model[i] ? (long)n : -1))
+            return false;
+        if (!model[i])
+            continue;
+        const struct part_flag *f = flags->entries[n].flag;
+        const struct item *item = configs->entries[n++].item;
+        if (!span_equal(item->key, name) || item->version != model[i] ||
+            !span_is(f->known.json, definitions[model[i]]) || !f->flag != (model[i] == 3))
+            return false;
+    }
+    return configs->n == n && flags->n == n;
+}
+
+TEST(confman_parts_share_what_has_not_changed)
+{
+    struct prng random = { 1 };
+    struct part *configs = part_configs(NULL, 0, 1), *flags = part_flags(NULL, 0, SPAN_NONE, 1);
+    int model[NAMES] = { 0 }, before[NAMES], stores = 0;
+    for (int i = 0; i < NAMES; i++)
+        snprintf(model_names[i], sizeof(model_names[i]), "n%02d", i);
+    for (int round = 0; round < 1000; round++) {
+        struct item items[NAMES];
+        const struct item *changed[NAMES];
+        struct known known[NAMES];
+        size_t n = 0;
+        memcpy(before, model, sizeof(model));
+        for (int i = 0; i < NAMES; i++) {
+            if (prng_next(&random) % 20)
+                continue;
+            model[i] = (int)(prng_next(&random) % 4);
+            items[n] = (struct item){ .key = span_text(model_names[i]), .version = model[i] };
+            changed[n] = &items[n];
+            known[n].name = items[n].key;
+            known[n++].json = model[i] ? span_text(definitions[model[i]]) : SPAN_NONE;
+        }
+        struct part *next_configs = part_change_configs(configs, changed, n, 1);
+        struct part *next_flags = part_change_flags(flags, known, n, 1);
+        EXPECT(parts_match(configs, flags, before));
+        stores += (next_configs->store != configs->store) + (next_flags->store != flags->store);
+        part_close(configs);
+        part_close(flags);
+        configs = next_configs;
+        flags = next_flags;
+        EXPECT(parts_match(configs, flags, model));
+    }
+    EXPECT(stores > 2 && stores < 50);
+    part_close(configs);
+    part_close(flags);
 }
 
 static void fail_check(void *context)

@@ -6,7 +6,7 @@
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { SAVE_MS = 1000 };
+enum { SAVE_MS = 1000, SAVE_MAX_MS = 5000 };
 
 /* ---- the client's thread ---- */
 
@@ -63,7 +63,8 @@ static bool same_configs(const struct part *a, const struct part *b)
 {
     bool same = a && b && a->n == b->n;
     for (size_t i = 0; same && i < a->n; i++)
-        same = same_config(&a->items[i], &b->items[i]);
+        same = a->entries[i].item == b->entries[i].item ||
+               same_config(a->entries[i].item, b->entries[i].item);
     return same;
 }
 
@@ -77,7 +78,7 @@ static bool differs_only_by_seal(const struct confman_copy *copy, const struct p
         (copy->follows_secrets && copy->secret_announced))
         return false;
     for (size_t i = 0; i < own->n; i++) {
-        const struct item *a = &own->items[i], *b = &loaded->items[i];
+        const struct item *a = own->entries[i].item, *b = loaded->entries[i].item;
         if (b->sealed && b->template_hash && !a->unresolved.len && same_template(a, b))
             withheld = true;
         else if (!same_config(a, b))
@@ -88,12 +89,20 @@ static bool differs_only_by_seal(const struct confman_copy *copy, const struct p
 
 static bool same_flags(const struct part *a, const struct part *b)
 {
-    bool same = a && b && a->n_flags == b->n_flags && span_equal(a->shared, b->shared);
-    for (size_t i = 0; same && i < a->n_flags; i++) {
-        long at = part_flag(b, a->known[i].name);
-        same = at >= 0 && span_equal(b->known[at].json, a->known[i].json);
+    bool same = a && b && a->n == b->n &&
+                (a->store == b->store || span_equal(a->store->shared, b->store->shared));
+    for (size_t i = 0; same && i < a->n; i++) {
+        const struct known *x = &a->entries[i].flag->known, *y = &b->entries[i].flag->known;
+        same = x == y || (span_equal(x->name, y->name) && span_equal(x->json, y->json));
     }
     return same;
+}
+
+/* Writing the file takes time in proportion to its entries, and so does the pause before it. */
+static int64_t save_delay_ms(const struct confman_copy *copy)
+{
+    size_t ms = ((copy->configs ? copy->configs->n : 0) + (copy->flags ? copy->flags->n : 0)) / 2;
+    return ms < SAVE_MS ? SAVE_MS : ms < SAVE_MAX_MS ? (int64_t)ms : SAVE_MAX_MS;
 }
 
 /* Inside the lock. An application that runs the copy's newest values also runs every later revision
@@ -162,9 +171,11 @@ static void publish(struct confman_copy *copy, struct part *configs, bool sealed
     struct part *flags = NULL, *old[2] = { NULL, NULL };
     int64_t revision = newest_seen(copy);
     memcpy(copy->shown, copy->seen, sizeof(copy->shown));
-    if (copy->flags_changed)
+    if (copy->flags_loaded)
         flags = part_flags(copy->known.items, copy->known.n, copy->shared, revision);
-    copy->flags_changed = false;
+    else if (copy->known.n)
+        flags = part_change_flags(copy->flags, copy->known.items, copy->known.n, revision);
+    copy_clear_known(copy);
     copy->received_at = 0;
     if (configs && same_configs(copy->configs, configs)) {
         part_close(configs);
@@ -199,7 +210,7 @@ static void publish(struct confman_copy *copy, struct part *configs, bool sealed
     part_close(old[0]);
     part_close(old[1]);
     if (news && copy->cache_file && !copy->save_ms && !copy->cache_read_only)
-        copy->save_ms = client_now(c) + SAVE_MS;
+        copy->save_ms = client_now(c) + (copy->changes > 1 ? save_delay_ms(copy) : SAVE_MS);
     if (news && copy->on_change)
         copy->on_change(copy->context, copy);
     ran(copy, revision, news);
@@ -215,6 +226,7 @@ void copy_loaded(struct confman_copy *copy, struct part *configs)
         part_close(configs);
         configs = NULL;
         copy->no_store = true;
+        copy->digest[0] = 0;
     }
     publish(copy, configs, sealed);
 }
@@ -327,7 +339,7 @@ static void step(struct confman_copy *copy)
         copy_load(copy);
     bool complete = !copy_is_mid_txn(copy);
     if (copy->phase == COPY_FOLLOW && complete &&
-        (copy->gathered.n || copy->view || copy->flags_changed))
+        (copy->gathered.n || copy->view || copy->known.n || copy->flags_loaded))
         copy_change(copy);
     if (copy->phase == COPY_FOLLOW && !copy->watching && c->stream.len)
         follow_create(copy);
@@ -693,20 +705,6 @@ void copy_release(struct confman_copy *copy, struct part *p)
         part_close(p);
 }
 
-/* The first place whose key is not below. */
-static size_t place_of(const struct part *p, struct span key)
-{
-    size_t low = 0, high = p->n;
-    while (low < high) {
-        size_t mid = low + (high - low) / 2;
-        if (span_compare(p->items[mid].key, key) < 0)
-            low = mid + 1;
-        else
-            high = mid;
-    }
-    return low;
-}
-
 /* Returns NULL if there are none yet, or if strict reads find them too old. */
 static struct part *hold_configs(struct confman_copy *copy)
 {
@@ -730,11 +728,12 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
     struct part *p = hold_configs(copy);
     if (!p)
         return CONFMAN_UNAVAILABLE;
-    size_t at = place_of(p, span_text(key));
-    bool there = at < p->n && span_is(p->items[at].key, key);
-    bool unresolved = there && p->items[at].unresolved.len && !p->items[at].as_text;
+    size_t at = part_place(p, span_text(key));
+    const struct item *item = at < p->n ? p->entries[at].item : NULL;
+    bool there = item && span_is(item->key, key);
+    bool unresolved = there && item->unresolved.len && !item->as_text;
     if (there && !unresolved)
-        *out = config_make(&p->items[at]);
+        *out = config_make(item);
     copy_release(copy, p);
     if (unresolved)
         return CONFMAN_INVALID;
@@ -751,10 +750,12 @@ enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefi
     if (!p)
         return CONFMAN_UNAVAILABLE;
     struct span start = prefix ? span_text(prefix) : SPAN_NONE;
-    size_t from = place_of(p, start), to = from;
-    while (to < p->n && span_starts(p->items[to].key, start))
+    size_t from = part_place(p, start), to = from;
+    while (to < p->n && span_starts(*p->entries[to].name, start))
         to++;
-    bool ok = config_list(&p->items[from], to - from, p->revision, out);
+    struct item *items = part_items(p, from, to);
+    bool ok = items && config_list(items, to - from, p->revision, out);
+    free(items);
     copy_release(copy, p);
     return ok ? CONFMAN_OK : CONFMAN_NO_MEMORY;
 }

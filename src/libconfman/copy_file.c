@@ -61,11 +61,31 @@ bool kept_read(const char *path, struct arena *arena, struct span *text, char *w
     return e == ERR_OK && bytes;
 }
 
+/* Either part may be NULL. */
+static void write_parts(const struct confman_copy *copy, const struct part *configs,
+                        const struct part *flags, int64_t revision, struct buf *out)
+{
+    struct cached c = { .environment = span_text(copy->environment),
+                        .prefix = span_text(copy->prefix),
+                        .revision = revision,
+                        .n_items = configs ? configs->n : 0,
+                        .n_flags = flags ? flags->n : 0,
+                        .shared = flags ? flags->store->shared : SPAN_NONE };
+    struct item *items = part_items(configs, 0, c.n_items);
+    struct known *known = calloc(c.n_flags + 1, sizeof(*known));
+    CHECK(items && known);
+    for (size_t i = 0; i < c.n_flags; i++)
+        known[i] = flags->entries[i].flag->known;
+    c.items = items;
+    c.flags = known;
+    cache_write(&c, out);
+    free(items);
+    free(known);
+}
+
 void copy_save(struct confman_copy *copy)
 {
     char why[CONFMAN_TEXT_MAX];
-    struct cached c = { .environment = span_text(copy->environment),
-                        .prefix = span_text(copy->prefix) };
     struct buf b;
     copy->save_ms = 0;
     monitor_enter(copy->client->monitor);
@@ -73,18 +93,8 @@ void copy_save(struct confman_copy *copy)
     monitor_leave(copy->client->monitor);
     if (rejected)
         return;
-    if (copy->configs) {
-        c.items = copy->configs->items;
-        c.n_items = copy->configs->n;
-    }
-    if (copy->flags) {
-        c.flags = copy->flags->known;
-        c.n_flags = copy->flags->n_flags;
-        c.shared = copy->flags->shared;
-    }
-    c.revision = copy->revision;
     buf_open(&b, &copy->alloc);
-    cache_write(&c, &b);
+    write_parts(copy, copy->configs, copy->flags, copy->revision, &b);
     if (!kept_write(copy->cache_file, buf_all(&b), why)) {
         monitor_enter(copy->client->monitor);
         error_set(&copy->error, CONFMAN_FILE, "the copy's file: %.200s", why);
@@ -117,24 +127,13 @@ static void take_snapshot(void *context)
 {
     struct snapshot_work *s = context;
     struct confman_copy *copy = s->copy;
-    struct cached c = { .environment = span_text(copy->environment),
-                        .prefix = span_text(copy->prefix),
-                        .revision = confman_copy_revision(copy) };
+    int64_t revision = confman_copy_revision(copy);
     struct part *configs = copy_hold(copy, &copy->configs), *flags = copy_hold(copy, &copy->flags);
     struct alloc heap;
     struct buf b;
-    if (configs) {
-        c.items = configs->items;
-        c.n_items = configs->n;
-    }
-    if (flags) {
-        c.flags = flags->known;
-        c.n_flags = flags->n_flags;
-        c.shared = flags->shared;
-    }
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    cache_write(&c, &b);
+    write_parts(copy, configs, flags, revision, &b);
     if (!configs && !flags)
         error_set(s->work.error, CONFMAN_UNAVAILABLE, "the copy is empty");
     else if (b.len > JDOC_BYTES_MAX)

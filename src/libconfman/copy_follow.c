@@ -449,6 +449,7 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_reset(&c->stream);
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
+    c->takes_digest = jdoc_get_bool(t->root, "digest");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;

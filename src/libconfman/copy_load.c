@@ -58,8 +58,10 @@ void copy_ask_end(struct confman_copy *copy)
     }
     copy->asking.n = 0;
     copy->gathered.n = 0;
+    if (copy->view != VIEW_NONE)
+        copy->digest[0] = 0;
     copy->view = VIEW_NONE;
-    part_close(copy->made);
+    part_store_close(copy->made);
     copy->made = NULL;
 }
 
@@ -72,6 +74,7 @@ void copy_clear_known(struct confman_copy *copy)
         copy_span_free(copy, &copy->known.items[i].json);
     }
     copy->known.n = 0;
+    copy->flags_loaded = false;
     copy_span_free(copy, &copy->shared);
 }
 
@@ -93,22 +96,15 @@ void copy_know(struct confman_copy *copy, struct span name, const struct span *j
 {
     size_t i = place_of_flag(copy, name), after = copy->known.n - i;
     if (after && span_equal(copy->known.items[i].name, name)) {
-        struct known *k = &copy->known.items[i];
-        copy_span_free(copy, &k->json);
-        if (json) {
-            k->json = copy_span(copy, *json);
-        } else {
-            copy_span_free(copy, &k->name);
-            memmove(k, k + 1, (after - 1) * sizeof(*k));
-            copy->known.n--;
-        }
-    } else if (json && copy->known.n < FLAGS_MAX) {
-        struct known k = { copy_span(copy, name), copy_span(copy, *json) };
+        copy_span_free(copy, &copy->known.items[i].json);
+    } else {
+        struct known k = { .name = copy_span(copy, name) };
         VEC_PUSH(&copy->known, &copy->alloc, k);
         memmove(copy->known.items + i + 1, copy->known.items + i, after * sizeof(k));
         copy->known.items[i] = k;
     }
-    copy->flags_changed = true;
+    if (json)
+        copy->known.items[i].json = copy_span(copy, *json);
 }
 
 /* The revision of the first page counts: what comes after it is told. */
@@ -117,7 +113,7 @@ static bool take_flags(struct confman_copy *copy, const struct flag_page *page, 
     if (first) {
         copy_clear_known(copy);
         copy->seen[OF_FLAGS] = page->revision;
-        copy->flags_changed = true;
+        copy->flags_loaded = true;
         if (page->shared.len)
             copy->shared = copy_span(copy, page->shared);
     }
@@ -275,6 +271,7 @@ void copy_load(struct confman_copy *copy)
 {
     copy_ask_end(copy);
     copy->phase = COPY_LOADING;
+    copy->digest[0] = 0;
     copy->no_store = copy->by_views = false;
     copy->sealed_retry_ms = copy->held_until = 0;
     /* The next subscription starts after this load, and reports no change that came before it. The
@@ -282,7 +279,7 @@ void copy_load(struct confman_copy *copy)
     copy->rotated |= copy->follows_secrets && copy->named_secrets && copy->configs &&
                      (!copy->failures || copy->error.code != CONFMAN_DENIED);
     if (copy->wants[OF_CONFIGS]) {
-        copy->made = part_open();
+        copy->made = part_store_open();
         ask_page(copy, SPAN_NONE, false);
     } else {
         ask_flags(copy, SPAN_NONE);
@@ -294,7 +291,7 @@ void copy_load(struct confman_copy *copy)
 void copy_gather(struct confman_copy *copy, const struct item *item)
 {
     if (!copy->made)
-        copy->made = part_open();
+        copy->made = part_store_open();
     struct item kept = item_copy(item, &copy->made->arena);
     VEC_PUSH(&copy->gathered, &copy->alloc, kept);
 }
@@ -323,39 +320,15 @@ static const struct item **sort_gathered(struct confman_copy *copy, size_t *n)
     return all;
 }
 
-/* What was there, with what has changed in its place (sorted); an item without version is gone. */
-static struct part *merge(const struct part *old, const struct item **changed, size_t n,
-                          int64_t revision)
-{
-    struct part *p = part_open();
-    size_t i = 0, k = 0;
-    p->revision = revision;
-    p->items = ARENA_ARRAY(&p->arena, struct item, old->n + n + 1);
-    while (i < old->n || k < n) {
-        int order = i == old->n ? 1
-                    : k == n    ? -1
-                                : span_compare(old->items[i].key, changed[k]->key);
-        if (order < 0) {
-            part_put(p, &old->items[i++]);
-            continue;
-        }
-        i += order == 0;
-        if (changed[k]->version)
-            part_put(p, changed[k]);
-        k++;
-    }
-    return p;
-}
-
 void copy_change(struct confman_copy *copy)
 {
     struct part *made = NULL;
     size_t n;
     const struct item **changed = sort_gathered(copy, &n);
-    if (copy->view == VIEW_FULL)
-        made = merge(&(struct part){ .n = 0 }, changed, n, copy->seen[OF_CONFIGS]);
-    else if (n)
-        made = merge(copy->configs, changed, n, copy->seen[OF_CONFIGS]);
+    if (copy->view == VIEW_FULL || n)
+        made = part_change_configs(copy->view == VIEW_FULL ? NULL : copy->configs, changed, n,
+                                   copy->seen[OF_CONFIGS]);
+    copy->view = VIEW_NONE; /* The views are taken in, so their digest stays. */
     copy_ask_end(copy);
     copy_loaded(copy, made);
 }

@@ -19,6 +19,10 @@ void resolved_view_append_fields(const struct confman_copy *copy, struct buf *ou
     jdoc_write_text(span_text(copy->prefix), out);
     if (copy->follows_secrets || copy->named_secrets)
         buf_text(out, ",\"secrets\":true");
+    if (copy->digest[0] && copy->client->takes_digest) {
+        buf_text(out, ",\"digest\":");
+        jdoc_write_text(span_text(copy->digest), out);
+    }
 }
 
 bool copy_is_mid_txn(const struct confman_copy *copy)
@@ -43,7 +47,7 @@ bool resolved_view_receive_config_changes(struct confman_copy *copy, const struc
     for (uint32_t i = 0; i < t->changes->n; i++)
         if (!decode_change(&t->changes->items[i], arena, &changes[i]) || changes[i].flag)
             return false;
-    if (!t->revision || (!full && !copy->subscribed[OF_CONFIGS]))
+    if (!t->revision || (!full && !copy->subscribed[OF_CONFIGS] && !copy->digest[0]))
         return false;
     /* The update is older than our copy, so either the member lags or the cluster was restored from
      * a backup. Reload the copy to find out which. */
@@ -59,6 +63,9 @@ bool resolved_view_receive_config_changes(struct confman_copy *copy, const struc
         copy_gather(copy, &changes[i].item);
         copy->no_store |= changes[i].item.secret;
     }
+    const struct jdoc *field = jdoc_get_typed(t->root, "digest", JDOC_STRING);
+    struct span digest = field && field->text.len <= DIGEST_MAX ? field->text : SPAN("");
+    snprintf(copy->digest, sizeof(copy->digest), "%.*s", SPAN_ARG(digest));
     copy->secret_changed |= copy->secret_announced;
     copy->secret_announced = false;
     copy->seen[OF_CONFIGS] = copy->received_at = t->revision;

@@ -39,7 +39,7 @@ static const struct flag *find(void *user, struct span name)
     struct asking *a = user;
     long at = part_flag(a->part, name);
     a->lacks_prerequisite |= at < 0 && is_hidden(a->copy, name);
-    return at < 0 ? NULL : a->part->flags[at];
+    return at < 0 ? NULL : a->part->entries[at].flag->flag;
 }
 
 bool attribute_read(const struct confman_attribute *a, struct arena *arena, struct fval_member *out)
@@ -79,7 +79,7 @@ static void evaluate(void *context)
     struct alloc alloc;
     struct arena arena;
     long at = part_flag(a->part, a->name);
-    const struct flag *flag = at < 0 ? NULL : a->part->flags[at];
+    const struct flag *flag = at < 0 ? NULL : a->part->entries[at].flag->flag;
     if (!flag) {
         a->code = at < 0 ? CONFMAN_NOT_FOUND : CONFMAN_INVALID;
         a->error = at < 0 ? "FLAG_NOT_FOUND" : "PARSE_ERROR";
