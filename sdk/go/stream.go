@@ -25,7 +25,8 @@ var (
 // message has the fields of all server messages that this package uses.
 type message struct {
 	Type, Stream, Code, Detail string
-	Warning, Project, Digest   string
+	Warning, Project           string
+	Digest                     any // a boolean in welcome
 	ID                         *int64
 	Revision                   int64
 	Restart, Full              bool
@@ -476,7 +477,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 			s.lostAt.Store(nil)
 			s.waiting.Store(false)
 			if !m.More {
-				s.digest = m.Digest
+				s.digest, _ = m.Digest.(string)
 			}
 			if err := s.handle(m); err != nil {
 				return err

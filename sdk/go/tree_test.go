@@ -163,7 +163,7 @@ func TestDigestIsLeftOutForAnOlderMember(t *testing.T) {
 			http.Error(w, `{"detail":"unknown query parameter"}`, http.StatusBadRequest)
 			return
 		}
-		fmt.Fprint(w, `data: {"type":"welcome","restart":true}`+"\n\n",
+		fmt.Fprint(w, `data: {"type":"welcome","restart":true,"digest":true}`+"\n\n",
 			`data: {"type":"flags","full":true,"digest":"d"}`+"\n\n")
 		if w.(http.Flusher).Flush(); !isFirst {
 			<-r.Context().Done()

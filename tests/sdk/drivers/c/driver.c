@@ -102,16 +102,21 @@ static const char *bind_config(const struct confman_config *k, struct settings *
 static void bind_settings(bool from_cache)
 {
     struct settings next = { 0 };
-    struct confman_list *list;
-    require(confman_copy_list(copy, NULL, &list), NULL);
+    static const char *const names[] = { "db/", "name", "timeout" };
     problem[0] = 0;
-    for (size_t i = 0; i < list->count && !problem[0]; i++) {
-        const struct confman_config *k = list->configs[i];
-        const char *why = from_cache && k->secret ? NULL : bind_config(k, &next);
-        if (why)
-            snprintf(problem, sizeof(problem), "%s: %s", k->key, why);
+    for (size_t n = 0; n < sizeof(names) / sizeof(*names); n++) {
+        char prefix[TEXT_BYTES];
+        struct confman_list *list;
+        snprintf(prefix, sizeof(prefix), "%s%s", what.prefix, names[n]);
+        require(confman_copy_list(copy, prefix, &list), NULL);
+        for (size_t i = 0; i < list->count && !problem[0]; i++) {
+            const struct confman_config *k = list->configs[i];
+            const char *why = from_cache && k->secret ? NULL : bind_config(k, &next);
+            if (why)
+                snprintf(problem, sizeof(problem), "%s: %s", k->key, why);
+        }
+        confman_list_free(list);
     }
-    confman_list_free(list);
     if (!problem[0] && !next.timeout)
         snprintf(problem, sizeof(problem), "%s: is missing", timeout_key);
     if (!problem[0])
