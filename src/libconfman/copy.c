@@ -79,6 +79,8 @@ static bool differs_only_by_seal(const struct confman_copy *copy, const struct p
         return false;
     for (size_t i = 0; i < own->n; i++) {
         const struct item *a = own->entries[i].item, *b = loaded->entries[i].item;
+        if (a == b)
+            continue;
         if (b->sealed && b->template_hash && !a->unresolved.len && same_template(a, b))
             withheld = true;
         else if (!same_config(a, b))

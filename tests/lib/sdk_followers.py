@@ -50,8 +50,11 @@ class Follower:
         self.client = "%s-%d" % (project.name, next(project.numbers))
         self.relay = Relay(project.cluster.running()[0])
         self.relay.open()
+        # On Linux, .NET resumes TLS sessions only with a server that has a name.
+        url = self.relay.url
+        url = url.replace("127.0.0.1", "localhost") if language == "dotnet" else url
         self.driver = Driver(language, folder, dict(
-            CONFMAN_ENDPOINT=self.relay.url, CONFMAN_CACERT=project.cluster.cert,
+            CONFMAN_ENDPOINT=url, CONFMAN_CACERT=project.cluster.cert,
             CONFMAN_TOKEN=project.key, CONFMAN_TIMEOUT=str(SECONDS // 2),
             CONFMAN_CLIENT=self.client, DRIVER_PREFIX=project.name + "/") | more)
 

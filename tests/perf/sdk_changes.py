@@ -57,6 +57,8 @@ def measure(project: Project, language: str, folder: pathlib.Path, count: int, h
     """Returns the milliseconds for each kind of change, and further rows."""
     cache = folder / f"{language}-{project.name}" if has_cache else None
     variables = dict(CONFMAN_CACHE_FILE=str(cache)) if cache else {}
+    # Otherwise .NET optimizes code in the background, which takes more time than the changes.
+    variables["DOTNET_TieredCompilation"] = "0"
     rows, has_rows = [], is_large and not has_cache
     with contextlib.closing(Follower(project, language, folder, **variables)) as follower:
         follower.driver.expect("config")

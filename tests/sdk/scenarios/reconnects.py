@@ -1,22 +1,18 @@
 """What a client receives when it connects again."""
 import contextlib
 
-import pytest
-
 from lib.sdk import poll
 from lib.sdk_followers import Follower, Project
 from lib.sdk_scenarios import Application, scenario
 
 SIZE = 300      # The configs alone have more than BYTES_MAX, and so have the flags.
 BYTES_MAX = 20_000
-SENDS_DIGEST = {"python", "node"}
-RESUMES_SESSIONS = {"python", "node"}
+# These runtimes use a ticket only once, so connections that open together cannot all resume.
+HAS_FEW_TICKETS = {"java", "dotnet"}
 
 
 @scenario
 def reconnect_transfers_only_changes(app: Application) -> None:
-    if app.language not in SENDS_DIGEST:
-        pytest.skip("this library sends no digest")
     project = Project(app.cluster, "many-" + app.language, SIZE)
     follower = app.cleanup.enter_context(contextlib.closing(
         Follower(project, app.language, app.folder)))
@@ -33,7 +29,7 @@ def reconnect_transfers_only_changes(app: Application) -> None:
         if received < BYTES_MAX:
             break
     assert received < BYTES_MAX
-    assert app.language not in RESUMES_SESSIONS or (handshakes and all(handshakes)), handshakes
+    assert any(handshakes) and (all(handshakes) or app.language in HAS_FEW_TICKETS), handshakes
     assert not driver.events("config", start)
     assert not follower.has_flags or follower.evaluate("f1") is True
     follower.change_config()
@@ -46,3 +42,19 @@ def reconnect_transfers_only_changes(app: Application) -> None:
     if follower.has_flags:
         poll(lambda: follower.evaluate("f0", country), bool, "the flag has changed")
         assert [follower.evaluate(name) for name in ("f1", "f2")] == [None, True]
+
+
+@scenario
+def secret_rotated_while_disconnected(app: Application) -> None:
+    """The digest says nothing about a secret's value, but must not hide its change."""
+    driver = app.reset()
+    app.write({"app/db/password": app.secret_reference})
+    driver.expect("config", password=app.secrets[-1])
+    app.await_deliveries("running")
+    for relay in app.relays:
+        relay.close()
+    app.await_deliveries()
+    password = app.rotate_secret()
+    for relay in app.relays:
+        relay.open()
+    driver.expect("config", password=password)
