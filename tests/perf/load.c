@@ -13,7 +13,29 @@
 enum { CONNECTIONS_MAX = 1024, SERVERS_MAX = 8 };
 enum { PAGE = 1000, GRANT_TTL_S = 60, LEASES_FROM = 1000 };
 
+enum workload {
+    LOAD_PUT,
+    LOAD_RANGE,
+    LOAD_PAGE,
+    LOAD_TXN,
+    LOAD_TXN_ELSE,
+    LOAD_GRANT,
+    LOAD_RENEW,
+    LOAD_FILL,
+    LOAD_FANOUT,
+    LOAD_IDLE,
+    LOAD_HTTP,
+    LOAD_RESUME,
+    LOAD_WHOLE,
+    LOAD_UNKNOWN
+};
+static const char *const workloads[LOAD_UNKNOWN] = { "put",      "range", "page",  "txn",
+                                                     "txn-else", "grant", "renew", "fill",
+                                                     "fanout",   "idle",  "http",  "resume",
+                                                     "whole" };
+
 struct load {
+    enum workload kind;
     const char *workload, *host, *path, *method, *body;
     int ports[SERVERS_MAX], server_pids[SERVERS_MAX]; /* connections go round the ports */
     uint32_t n_ports, n_server_pids;
@@ -54,9 +76,14 @@ static int usage(void)
 
 static struct span make_key(int64_t number)
 {
-    buf_reset(&l.key);
-    buf_format(&l.key, "k%0*lld", (int)l.key_bytes - 1, (long long)number);
-    return buf_all(&l.key);
+    size_t at = (size_t)l.key_bytes;
+    uint8_t *key = memset(buf_room(&l.key, at), '0', at);
+    key[0] = 'k';
+    for (; number; number /= 10) { /* printf would cost more than the rest of a request. */
+        CHECK(at > 1);
+        key[--at] = (uint8_t)('0' + number % 10);
+    }
+    return span_of(key, (size_t)l.key_bytes);
 }
 
 static void put_fields(struct buf *b, int64_t key)
@@ -194,35 +221,35 @@ static int64_t revision_after_txn(const struct buf *answer)
     return (int64_t)field_of(field_of(range, 2).bytes, 3).number;
 }
 
-static bool is(const char *workload)
+static bool is(enum workload kind)
 {
-    return strcmp(l.workload, workload) == 0;
+    return l.kind == kind;
 }
 
 static void next_call(struct wire_stream *s)
 {
-    bool any_key = is("put") || is("range") || is("http");
-    if (is("fill") && l.filled == l.fill)
+    bool any_key = is(LOAD_PUT) || is(LOAD_RANGE) || is(LOAD_HTTP);
+    if (is(LOAD_FILL) && l.filled == l.fill)
         return;
-    if (is("fill"))
+    if (is(LOAD_FILL))
         s->key = l.filled++;
-    else if (any_key || is("page"))
+    else if (any_key || is(LOAD_PAGE))
         s->key = (int64_t)prng_below(&l.prng, (uint64_t)(any_key ? l.keys : l.keys - PAGE));
-    if (is("fill") || is("put"))
+    if (is(LOAD_FILL) || is(LOAD_PUT))
         begin_put(s);
-    else if (is("range"))
+    else if (is(LOAD_RANGE))
         begin_range(s);
-    else if (is("page"))
+    else if (is(LOAD_PAGE))
         begin_page(s);
-    else if (is("whole"))
+    else if (is(LOAD_WHOLE))
         begin_whole(s);
-    else if (is("http"))
+    else if (is(LOAD_HTTP))
         begin_http(s);
-    else if (is("grant"))
+    else if (is(LOAD_GRANT))
         begin_grant(s, 0);
-    else if (is("renew") && !s->keep) /* there may be one from the run before */
+    else if (is(LOAD_RENEW) && !s->keep) /* there may be one from the run before */
         begin_grant(s, LEASES_FROM + s->key);
-    else if (is("renew"))
+    else if (is(LOAD_RENEW))
         renew(s);
     else
         begin_txn(s); /* each stream has its own key */
@@ -230,7 +257,7 @@ static void next_call(struct wire_stream *s)
 
 static void count(const struct wire_stream *s, bool ok)
 {
-    int64_t now = clock_us();
+    int64_t now = s->wire->received_us;
     l.done++;
     l.errors += !ok;
     if (now >= l.counting_from_us && s->began_us >= l.counting_from_us)
@@ -240,16 +267,16 @@ static void count(const struct wire_stream *s, bool ok)
 static void on_end(void *context, struct wire_stream *s, bool ok)
 {
     (void)context;
-    if (is("renew") && !s->keep) {
+    if (is(LOAD_RENEW) && !s->keep) {
         renew(s);
         return;
     }
     count(s, ok);
-    if (is("txn"))
+    if (is(LOAD_TXN))
         s->revision = revision_after_txn(&s->message);
-    else if (is("txn-else")) /* a revision that the key does not have */
+    else if (is(LOAD_TXN_ELSE)) /* a revision that the key does not have */
         s->revision = revision_after_txn(&s->message) + 1;
-    if (clock_us() < l.end_us)
+    if (s->wire->received_us < l.end_us)
         next_call(s);
 }
 
@@ -258,12 +285,12 @@ static void on_data(void *context, struct wire_stream *s)
 {
     const uint8_t *p = s->message.data;
     (void)context;
-    if (!is("renew") || s->message.len < 5 ||
+    if (!is(LOAD_RENEW) || s->message.len < 5 ||
         s->message.len - 5 < ((size_t)p[1] << 24 | (size_t)p[2] << 16 | (size_t)p[3] << 8 | p[4]))
         return;
     buf_reset(&s->message);
     count(s, true);
-    if (clock_us() < l.end_us)
+    if (s->wire->received_us < l.end_us)
         next_call(s);
 }
 
@@ -325,8 +352,7 @@ static void open_all(const struct wire_events *events)
     CHECK(!l.tls || tls_context_open(&anybody, &tls, why) == ERR_OK);
     l.epoll = epoll_create1(0);
     for (uint32_t i = 0; i < l.connections; i++) {
-        if (!wire_open(&l.wires[i], &l.heap, l.host, l.ports[i % l.n_ports], l.streams, events,
-                       &l))
+        if (!wire_open(&l.wires[i], &l.heap, l.host, l.ports[i % l.n_ports], l.streams, events, &l))
             broken();
         if (tls)
             wire_secure(&l.wires[i], tls);
@@ -349,23 +375,24 @@ static void turn(int timeout_ms)
             broken();
 }
 
-static void report(double took_s, double cpu_s, uint64_t count)
+static void report(double took_s, double cpu, uint64_t count)
 {
     const struct latency *a = &l.latency;
     printf("workload=%s connections=%u streams=%u requests=%llu errors=%lld seconds=%.2f "
            "per_s=%.0f p50_us=%lld p90_us=%lld p99_us=%lld p999_us=%lld max_us=%lld "
-           "server_cpu_us=%.3f rss_kib=%ld\n",
+           "server_cpu_us=%.3f own_cpu_us=%.3f rss_kib=%ld\n",
            l.workload, l.connections, l.streams, (unsigned long long)count, (long long)l.errors,
            took_s, (double)count / took_s, (long long)latency_at(a, 0.5),
            (long long)latency_at(a, 0.9), (long long)latency_at(a, 0.99),
            (long long)latency_at(a, 0.999), (long long)a->max_us,
-           count ? cpu_s * 1e6 / (double)count : 0, server_rss_kib());
+           count ? cpu * 1e6 / (double)count : 0, l.done ? cpu_s(0) * 1e6 / (double)l.done : 0,
+           server_rss_kib());
 }
 
 static int run_calls(void)
 {
     static const struct wire_events events = { .on_end = on_end, .on_data = on_data };
-    bool filling = is("fill");
+    bool filling = is(LOAD_FILL);
     open_all(&events);
     int64_t begin = clock_us();
     l.counting_from_us = filling ? begin : begin + (int64_t)(l.warm_seconds * 1e6);
@@ -453,7 +480,7 @@ static void create_watchers(bool one_key)
 static int run_watches(void)
 {
     static const struct wire_events events = { .on_end = on_watch_end, .on_data = on_watch_data };
-    bool fanout = is("fanout");
+    bool fanout = is(LOAD_FANOUT);
     l.streams++;
     open_all(&events);
     for (uint32_t i = 0; i < l.connections; i++)
@@ -619,10 +646,6 @@ static bool take_option(const char *name, const char *value)
 
 int main(int argc, char **argv)
 {
-    static const char *const workloads[] = { "put",   "range",  "page", "txn",    "txn-else",
-                                             "grant", "renew",  "fill", "fanout", "idle",
-                                             "http",  "resume", "whole" };
-    bool known = false;
     l = (struct load){ .host = "127.0.0.1",
                        .method = "GET",
                        .body = "",
@@ -637,10 +660,10 @@ int main(int argc, char **argv)
                        .watchers = 1000,
                        .prng = { 1 } };
     l.workload = argc > 1 ? argv[1] : "";
-    if (is("evaluate"))
+    if (strcmp(l.workload, "evaluate") == 0)
         return run_evaluate();
-    for (size_t i = 0; i < sizeof(workloads) / sizeof(workloads[0]); i++)
-        known = known || strcmp(l.workload, workloads[i]) == 0;
+    while (l.kind < LOAD_UNKNOWN && strcmp(l.workload, workloads[l.kind]) != 0)
+        l.kind++;
     for (int i = 2; i < argc; i++) {
         if (strcmp(argv[i], "--linearizable") == 0)
             l.linearizable = true;
@@ -651,7 +674,8 @@ int main(int argc, char **argv)
         else
             i++;
     }
-    known = known && (!is("page") || l.keys > PAGE) && (!is("http") || l.path);
+    bool known =
+        !is(LOAD_UNKNOWN) && (!is(LOAD_PAGE) || l.keys > PAGE) && (!is(LOAD_HTTP) || l.path);
     if (!known || !l.n_ports || l.connections > CONNECTIONS_MAX || !l.connections || !l.streams)
         return usage();
     alloc_heap(&l.heap);
@@ -660,8 +684,8 @@ int main(int argc, char **argv)
     buf_open(&l.value, &l.heap);
     for (int64_t i = 0; i < l.value_bytes; i++)
         buf_u8(&l.value, (uint8_t)('a' + prng_below(&l.prng, 26)));
-    if (is("resume"))
+    if (is(LOAD_RESUME))
         return run_resume();
-    bool watches = is("fanout") || is("idle");
+    bool watches = is(LOAD_FANOUT) || is(LOAD_IDLE);
     return watches ? run_watches() : run_calls();
 }

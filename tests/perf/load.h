@@ -46,7 +46,7 @@ struct wire_events {
 
 struct wire {
     int fd;
-    struct tls *tls; /* NULL: plain */
+    struct tls *tls;   /* NULL: plain */
     struct buf sealed; /* TLS: encrypted, and not yet sent */
     struct alloc *alloc;
     const struct wire_events *events;
@@ -56,7 +56,8 @@ struct wire {
     uint32_t *slots; /* stream of an id: slots[(id / 2) % slots_cap] */
     uint32_t slots_cap;
     struct buf in, out, good_trailers;
-    int64_t consumed; /* of the connection's window, not yet given back */
+    int64_t consumed;    /* of the connection's window, not yet given back */
+    int64_t received_us; /* of the last read, for all answers in it */
     char authority[64];
 };
 

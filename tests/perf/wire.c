@@ -338,6 +338,7 @@ bool wire_receive(struct wire *w)
             return true;
         if (n <= 0)
             return false;
+        w->received_us = clock_us();
         if (!w->tls)
             w->in.len += (size_t)n;
         else if (tls_feed(w->tls, span_of(sealed, (size_t)n), &w->in, &w->sealed, &ended) != ERR_OK)
