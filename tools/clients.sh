@@ -3,6 +3,7 @@
 # validators of chat messages, for `make conformance`: into build/clients, from conda-forge, by Go
 # and by pip. Silent and quick when all is there.
 # What cannot be installed here is named, and its tests are left out.
+# `clients.sh bench` installs only the peers of `make bench`: Vault, Valkey and the newest etcd.
 set -eu
 cd "$(dirname "$0")/.."
 to="$PWD/build/clients"
@@ -21,10 +22,29 @@ conda() { # NAME VERSION
     ln -sf "$to/$1-$2/bin/$1" "$to/bin/$1"
 }
 
+etcd() { # VERSION
+    [ ! -x "$to/etcd-$1/etcd" ] || return 0
+    echo "clients: building etcd $1"
+    mkdir -p "$to/etcd-$1"
+    # conda-forge has only 3.4, and `go install` refuses the replacements in etcd's go.mod.
+    if (cd "$to/etcd-$1" && echo "module peer" >go.mod && go get "go.etcd.io/etcd/server/v3@v$1" &&
+        go build -o etcd go.etcd.io/etcd/server/v3) >"$to/log" 2>&1; then
+        ln -sf "$to/etcd-$1/etcd" "$to/bin/etcd"
+    else
+        tail -5 "$to/log"
+        echo "clients: no etcd $1"
+    fi
+}
+
+conda vault 2.0.1
+if [ "${1:-}" = bench ]; then
+    conda valkey-server 9.1.0
+    etcd 3.7.5
+    exit 0
+fi
 conda traefik 3.7.1
 conda prometheus 2.34.0
 conda nomad 1.11.3
-conda vault 2.0.1
 if [ ! -d "$to/opentofu/plugins/registry.terraform.io/hashicorp/consul" ]; then
     echo "clients: installing OpenTofu and Terraform's providers for Vault and Consul"
     rm -rf "$to/opentofu"

@@ -59,7 +59,7 @@ fi
 
 # Any Node.js and Go will do for the clients' tests; Debian's are taken only when there are none.
 case "$1" in
-check | conformance | soak | cover)
+check | conformance | bench | soak | cover)
     command -v node >/dev/null || want="$want nodejs"
     command -v npm >/dev/null || want="$want npm"
     command -v go >/dev/null || want="$want golang-go"

@@ -28,14 +28,15 @@ TOKEN = "tests-cluster"
 
 
 class EtcdKind:
-    """How Debian's etcd is started."""
+    """How etcd is started."""
     name = "etcd"
+    program = "/usr/bin/etcd"
     peers_sent = "etcd_network_peer_sent_bytes_total"
 
     @staticmethod
     def command(m):
         url, peer = m.url, "http://127.0.0.1:%d" % m.peer_port
-        return ["/usr/bin/etcd", "--name", m.name, "--data-dir", m.data,
+        return [EtcdKind.program, "--name", m.name, "--data-dir", m.data,
                 "--listen-client-urls", url, "--advertise-client-urls", url,
                 "--listen-peer-urls", peer, "--initial-advertise-peer-urls", "http://" + m.peer,
                 "--initial-cluster", ",".join("%s=http://%s" % p for p in m.first_members),

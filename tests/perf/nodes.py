@@ -3,19 +3,27 @@
 Every server, and the load generator, share the processors. Connections go round all nodes, or, for
 puts, all to the leader as well. What goes over the wire between members is counted by a proxy
 that their connections go through, for that row alone.
+
+Run by itself, it prints one row in under a minute: durable puts through three members at 8 x 32.
+CONFMAN_BIN and ETCD_BIN choose the programs.
 """
 import os
+import shutil
 import statistics
 import subprocess
 import sys
+import tempfile
 
-from lib.cluster import Cluster
+from lib.cluster import Cluster, EtcdKind
 from lib.node import ROOT
 
 from cluster import failover
 from syncs import shared_sync_p99_us
 
 LOAD = os.environ.get("LOAD_BIN", os.path.join(ROOT, "build", "release", "perf"))
+# The newest etcd, from `tools/clients.sh bench`, or else Debian's.
+ETCD = os.environ.get("ETCD_BIN") or shutil.which(
+    "etcd", path=os.path.join(ROOT, "build/clients/bin") + ":/usr/bin:/usr/local/bin")
 KEYS = 10000
 WIRE_PUTS = 20000
 FIELDS = (("per_s", "requests/s", True), ("p50_us", "us, p50", False),
@@ -117,7 +125,13 @@ def wire_bytes(table, options):
                   [each["confman"]], [each["etcd"]], False)
 
 
+def use_etcd_and_real_disk(etcd):
+    EtcdKind.program = etcd
+    tempfile.tempdir = os.path.join(ROOT, "build")  # TMPDIR may be in memory.
+
+
 def compare(table, options):
+    use_etcd_and_real_disk(options.against)
     clusters = [Cluster(options.nodes, kind) for kind in ("confman", "etcd")]
     try:
         for c in clusters:
@@ -130,3 +144,28 @@ def compare(table, options):
         for c in clusters:
             c.abandon()
     wire_bytes(table, options)
+
+
+def puts_on_new_cluster(kind):
+    """Only one cluster exists at a time, so that its checkpoints do not slow down the other."""
+    cluster = Cluster(3, kind)
+    try:
+        cluster.start().leader()
+        return load(cluster.running(), cluster.running(), "put", "-d", 3)
+    finally:
+        cluster.abandon()
+
+
+def main():
+    use_etcd_and_real_disk(ETCD)
+    turns = [[puts_on_new_cluster(kind) for kind in ("confman", "etcd")] for _ in range(5)]
+    rates, cpu = ([statistics.median(float(turn[i][field]) for turn in turns) for i in (0, 1)]
+                  for field in ("per_s", "server_cpu_us"))
+    version = subprocess.check_output([ETCD, "--version"], text=True).split()[2]
+    print("| durable puts through three members, 8 x 32, beside etcd %s | %.1f times"
+          " (%.0f / %.0f a second; %.1f / %.1f us of the members' CPU) | 12 |"
+          % (version, rates[0] / rates[1], *rates, *cpu))
+
+
+if __name__ == "__main__":
+    main()
