@@ -1,5 +1,6 @@
 #include "api/etcd/etcd_int.h"
 #include "base/check.h"
+#include "wire/grpc/grpc.h"
 
 /* ---- KV ---- */
 
@@ -17,6 +18,18 @@ static void range_of(const struct pb_range_request *m, struct kv_range *out)
                               .max_mod = m->max_mod_revision,
                               .min_create = m->min_create_revision,
                               .max_create = m->max_create_revision };
+}
+
+/* Field 2 would be the end of a range, or the value of a put. */
+struct span etcd_peek_read_key(struct span framed)
+{
+    enum { KEY_TAG = 1 << 3 | 2, SECOND_TAG = 2 << 3 | 2 };
+    struct span prefix, key;
+    uint8_t tag;
+    if (!span_take(&framed, GRPC_PREFIX, &prefix) || !span_u8(&framed, &tag) || tag != KEY_TAG ||
+        !span_sized(&framed, framed.len, &key))
+        return SPAN_NONE;
+    return span_u8(&framed, &tag) && tag == SECOND_TAG ? SPAN_NONE : key;
 }
 
 static void put_of(const struct pb_put_request *m, struct kv_put *out)

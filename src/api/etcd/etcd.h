@@ -63,6 +63,10 @@ void etcd_encode_txn_range_header(int64_t revision, const struct kv_range_result
 /* The answer to one message of an GRPC_REFLECTION. ERR_MESSAGE_MALFORMED. */
 enum err etcd_reflect(struct span message, struct arena *arena, struct buf *out) MUST_CHECK;
 
+/* Returns the key if the bytes look like a framed gRPC message that reads one key, and otherwise an
+ * empty span. It is a guess, for prefetching. */
+struct span etcd_peek_read_key(struct span framed);
+
 /* True if every request of this method changes state. Logins do not count. */
 bool etcd_method_always_writes(const struct grpc_method *m);
 

@@ -26,6 +26,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const char *text;
     drive_open(&d);
     while (next(&s, &method, &message)) {
+        if (etcd_peek_read_key(message).len > message.len)
+            abort();
         enum err e = drive_call(&d, method, message);
         int code = etcd_status(e, &text);
         if (code < 0 || code > 16 || (e != ERR_OK && !*text))

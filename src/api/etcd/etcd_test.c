@@ -692,3 +692,12 @@ TEST(etcd_reflection)
     EXPECT(ask_bytes(&d, PATH_REFLECTION, SPAN("\x80")) == ERR_MESSAGE_MALFORMED);
     EXPECT(drive_close(&d));
 }
+
+TEST(etcd_peek_finds_the_key_of_a_single_read)
+{
+    EXPECT(span_is(etcd_peek_read_key(SPAN("\0\0\0\0\5\n\3key")), "key"));
+    EXPECT(span_is(etcd_peek_read_key(SPAN("\0\0\0\0\7\n\3key\x38\1")), "key"));
+    EXPECT(!etcd_peek_read_key(SPAN("\0\0\0\0\10\n\3key\x12\1z")).len);
+    EXPECT(!etcd_peek_read_key(SPAN("\0\0\0\0\5\n\4key")).len);
+    EXPECT(!etcd_peek_read_key(SPAN("{}")).len);
+}

@@ -9,6 +9,7 @@
 #include "core/kv/kv_int.h"
 #include "base/hash.h"
 #include "core/kv/key_id.h"
+#include "core/kv/prefetch.h"
 
 enum {
     SEGMENT_KEYS = 512, /* on the average, before another one is made */
@@ -18,7 +19,8 @@ enum {
     /* Behind the homes of an only segment: so many that keys do not reach the end, and the bytes
      * that a small store counts do not depend on the seed. */
     SPARE_SLOTS_ALONE = 96,
-    AHEAD = 16, /* keys asked for from memory before their turn */
+    LINES_WITH_VALUE = 6, /* cache lines to prefetch for a read */
+    AHEAD = 16,           /* keys asked for from memory before their turn */
 };
 
 static const uint64_t ADDRESS = ((uint64_t)1 << TAG_SHIFT) - 1; /* in words */
@@ -238,28 +240,43 @@ static const struct kv_key *probable_key(const struct kv_index *x, uint64_t hash
 void kv_prefetch_for_get(const struct kv *kv, struct span key)
 {
     /* The key's first value follows it in memory. */
-    prefetch_lines(probable_key(&kv->index, hash_of(&kv->index, key)), 6);
+    prefetch_lines(probable_key(&kv->index, hash_of(&kv->index, key)), LINES_WITH_VALUE);
 }
 
-/* Each loop follows one pointer that the previous loop has prefetched. */
-void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n)
+/* Prefetches each key and its newest version, and returns the number of keys found.
+ * Each loop follows one pointer that the previous loop has prefetched. */
+static size_t prefetch_keys(const struct kv_index *x, const struct span *keys, size_t n,
+                            bool for_puts, const struct kv_key *found[KV_PREFETCH_KEYS_MAX])
 {
     uint64_t hashes[KV_PREFETCH_KEYS_MAX];
-    const struct kv_key *found[KV_PREFETCH_KEYS_MAX];
-    size_t n_found = 0;
+    size_t n_found = 0, lines = for_puts ? 2 : LINES_WITH_VALUE;
     CHECK(n <= KV_PREFETCH_KEYS_MAX);
     for (size_t i = 0; i < n; i++) {
-        hashes[i] = hash_of(&kv->index, keys[i]);
-        const struct kv_segment *s = segment_of(&kv->index, hashes[i]);
+        hashes[i] = hash_of(x, keys[i]);
+        const struct kv_segment *s = segment_of(x, hashes[i]);
         prefetch_lines(&s->slots[home(s, hashes[i])], 2);
-        prefetch_lines(&s->slots[s->size - 2], 1);
+        if (for_puts)
+            prefetch_lines(&s->slots[s->size - 2], 1);
     }
     for (size_t i = 0; i < n; i++)
-        if ((found[n_found] = probable_key(&kv->index, hashes[i])) != NULL)
-            prefetch_lines(found[n_found++], 2);
+        if ((found[n_found] = probable_key(x, hashes[i])) != NULL)
+            prefetch_lines(found[n_found++], lines);
     for (size_t i = 0; i < n_found; i++)
         if (!found[i]->alone && found[i]->datum)
-            prefetch_lines(kv_detail(key_newest(found[i])), 2);
+            prefetch_lines(kv_detail(key_newest(found[i])), lines);
+    return n_found;
+}
+
+void kv_prefetch_for_gets(const struct kv *kv, const struct span *keys, size_t n)
+{
+    const struct kv_key *found[KV_PREFETCH_KEYS_MAX];
+    prefetch_keys(&kv->index, keys, n, false, found);
+}
+
+void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n)
+{
+    const struct kv_key *found[KV_PREFETCH_KEYS_MAX];
+    size_t n_found = prefetch_keys(&kv->index, keys, n, true, found);
     for (size_t i = 0; i < n_found; i++)
         prefetch_lines(key_older(found[i]), 1);
     for (size_t i = 0; i < n_found; i++) {

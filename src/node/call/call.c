@@ -878,8 +878,6 @@ static void reflect(struct call *call, struct span message)
 static void dispatch_decoded(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
-    if (r->type == REQUEST_RANGE && !r->range.range_end.len)
-        kv_prefetch_for_get(n->machine.kv, r->range.key); /* overlaps with the pipeline's checks */
     if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
         request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
@@ -919,6 +917,9 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
         call_native_grpc_on_message(call, message);
         return;
     }
+    /* The core thread had no preview of a message from a network thread. */
+    if (decoded && decoded->type == REQUEST_RANGE && !decoded->range.range_end.len)
+        kv_prefetch_for_get(n->machine.kv, decoded->range.key);
     if (decoded)
         dispatch_decoded(call, decoded, message);
     else

@@ -84,6 +84,8 @@ struct net_preparsed {
 };
 void net_release_preparsed_request(struct net_preparsed *p); /* may be called after net_shut_down */
 
+enum { NET_PREVIEW_MAX = 64 };
+
 /* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
     /* Called when the TLS handshake is complete, before any request. `peer` holds the client's
@@ -119,6 +121,8 @@ struct net_events {
     void (*broken)(struct net_stream *s, enum err e);
     void (*end)(struct net_stream *s);    /* the peer has finished sending */
     void (*closed)(struct net_stream *s); /* the last event of a stream */
+    /* Optional. Announces the unvalidated payloads of DATA frames that have arrived together. */
+    void (*preview)(struct net_conn *c, const struct span *payloads, size_t n);
 };
 
 struct net_options {

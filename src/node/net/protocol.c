@@ -172,6 +172,10 @@ static void feed_h2(struct transport *t, struct span *in)
 {
     transport_restart_keepalive_timeout(t);
     h2_clock(t->h2, t->since_ms);
+    struct span payloads[NET_PREVIEW_MAX];
+    if (t->on->events->preview)
+        t->on->events->preview(t->conn, payloads,
+                               h2_peek_data(t->h2, *in, payloads, NET_PREVIEW_MAX));
     enum err e = h2_feed(t->h2, *in);
     *in = SPAN_NONE;
     transport_mark_dirty(t);

@@ -57,6 +57,10 @@ void h2_close(struct h2 *h); /* on_close comes for every stream that is still op
  * still be sent, then the connection closed. */
 enum err h2_feed(struct h2 *h, struct span in) MUST_CHECK;
 
+/* Finds the payloads of up to max DATA frames in bytes that are about to be fed, and returns their
+ * count. Nothing is validated, so they can only serve as hints. */
+size_t h2_peek_data(const struct h2 *h, struct span in, struct span *out, size_t max);
+
 /* Appends what may be sent now, until out holds about max bytes. */
 void h2_output(struct h2 *h, struct buf *out, size_t max);
 bool h2_wants_write(const struct h2 *h);

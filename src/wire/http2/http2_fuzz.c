@@ -54,6 +54,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     while (e == ERR_OK && in.len) {
         size_t step = 1 + in.data[0] % 64;
         CHECK(span_take(&in, step < in.len ? step : in.len, &piece));
+        struct span payloads[4];
+        CHECK(h2_peek_data(h, piece, payloads, 4) <= 4);
         e = h2_feed(h, piece);
         buf_reset(&out);
         h2_output(h, &out, 1 << 16);

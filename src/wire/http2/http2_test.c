@@ -66,10 +66,14 @@ static const struct h2_events events = {
 
 static void put_frame(struct drive *d, int type, int flags, uint32_t id, struct span payload)
 {
-    uint8_t head[9] = { (uint8_t)(payload.len >> 16), (uint8_t)(payload.len >> 8),
-                        (uint8_t)payload.len,         (uint8_t)type,
-                        (uint8_t)flags,               (uint8_t)(id >> 24),
-                        (uint8_t)(id >> 16),          (uint8_t)(id >> 8),
+    uint8_t head[9] = { (uint8_t)(payload.len >> 16),
+                        (uint8_t)(payload.len >> 8),
+                        (uint8_t)payload.len,
+                        (uint8_t)type,
+                        (uint8_t)flags,
+                        (uint8_t)(id >> 24),
+                        (uint8_t)(id >> 16),
+                        (uint8_t)(id >> 8),
                         (uint8_t)id };
     buf_put(&d->in, head, 9);
     buf_span(&d->in, payload);
@@ -183,7 +187,11 @@ TEST(http2_answers_a_request)
 {
     struct drive d;
     drive_open(&d);
-    EXPECT(say(&d, HEADERS, END_HEADERS, 1, SPAN(BLOCK "\x00\x01" "a" "\x02" "bc")) == ERR_OK);
+    EXPECT(say(&d, HEADERS, END_HEADERS, 1,
+               SPAN(BLOCK "\x00\x01"
+                          "a"
+                          "\x02"
+                          "bc")) == ERR_OK);
     EXPECT(d.requests == 1 && span_is(buf_all(&d.said), "POST/ a=bc"));
     EXPECT(say(&d, DATA, END_STREAM | PADDED, 1, SPAN("\x02hello\0\0")) == ERR_OK);
     EXPECT(d.data_bytes == 5 && d.ends == 1 && d.closes == 0);
@@ -198,7 +206,8 @@ TEST(http2_answers_a_request)
     EXPECT(f.type == DATA && f.flags == 0 && span_is(f.payload, "well"));
     f = next(&d, &at);
     EXPECT(f.type == HEADERS && f.flags == (END_HEADERS | END_STREAM) && f.id == 1);
-    EXPECT(span_is(f.payload, "\x40\x0bgrpc-status\x01" "0")); /* into the table */
+    EXPECT(span_is(f.payload, "\x40\x0bgrpc-status\x01"
+                              "0")); /* into the table */
     EXPECT(at.len == 0 && d.closes == 1 && d.close_code == 0 && h2_streams(d.h2) == 0);
     EXPECT(drive_close(&d));
 }
@@ -232,8 +241,14 @@ TEST(http2_blocks_that_come_again)
     for (int i = 0; i < 3; i++, id += 2)
         EXPECT(say(&d, HEADERS, END_HEADERS, id, SPAN(BLOCK)) == ERR_OK);
     for (int i = 0; i < 2; i++) {
-        struct span insert = i ? SPAN(BLOCK "\x40\x01" "c" "\x01" "d")
-                               : SPAN(BLOCK "\x40\x01" "a" "\x01" "b");
+        struct span insert = i ? SPAN(BLOCK "\x40\x01"
+                                            "c"
+                                            "\x01"
+                                            "d")
+                               : SPAN(BLOCK "\x40\x01"
+                                            "a"
+                                            "\x01"
+                                            "b");
         EXPECT(say(&d, HEADERS, END_HEADERS, id, insert) == ERR_OK);
         EXPECT(span_is(buf_all(&d.said), i ? "POST/ c=d" : "POST/ a=b"));
         for (int k = 0; k < 3; k++) {
@@ -252,23 +267,52 @@ TEST(http2_heads_that_are_malformed)
         struct span block;
     } bad[] = {
         { SPAN("") },
-        { SPAN("\x86\x84\x01\x01h") },                       /* no method */
-        { SPAN("\x83\x84\x01\x01h") },                       /* no scheme */
-        { SPAN("\x83\x86\x01\x01h") },                       /* no path */
-        { SPAN("\x83\x86\x84") },                            /* nobody is called */
-        { SPAN(BLOCK "\x83") },                              /* the method twice */
-        { SPAN(BLOCK "\x88") },                              /* a status */
-        { SPAN(BLOCK "\x00\x01" "A" "\x01" "b") },           /* upper case */
-        { SPAN(BLOCK "\x00\x01" "a" "\x01" "\n") },          /* a line's end */
-        { SPAN(BLOCK "\x00\x01" "a" "\x02" " b") },         /* blanks around a value */
-        { SPAN(BLOCK "\x00\x01" "a" "\x02" "b\t") },
-        { SPAN(BLOCK "\x00\x00\x01" "b") },                  /* no name */
-        { SPAN(BLOCK "\x00\x01" "a" "\x01" "b" "\x84") },    /* pseudo behind others */
-        { SPAN(BLOCK "\x00\x02" "te" "\x04" "gzip") },       /* of connections */
-        { SPAN(BLOCK "\x00\x0a" "connection" "\x05" "close") },
-        { SPAN(BLOCK "\x0f\x0d\x02" "-1") },                 /* content-length */
-        { SPAN(BLOCK "\x0f\x0d\x01" "1" "\x0f\x0d\x01" "1") },
-        { SPAN("\x83\x86\x04\x02" "xy" "\x01\x01h") },       /* a path without '/' */
+        { SPAN("\x86\x84\x01\x01h") }, /* no method */
+        { SPAN("\x83\x84\x01\x01h") }, /* no scheme */
+        { SPAN("\x83\x86\x01\x01h") }, /* no path */
+        { SPAN("\x83\x86\x84") },      /* nobody is called */
+        { SPAN(BLOCK "\x83") },        /* the method twice */
+        { SPAN(BLOCK "\x88") },        /* a status */
+        { SPAN(BLOCK "\x00\x01"
+                     "A"
+                     "\x01"
+                     "b") }, /* upper case */
+        { SPAN(BLOCK "\x00\x01"
+                     "a"
+                     "\x01"
+                     "\n") }, /* a line's end */
+        { SPAN(BLOCK "\x00\x01"
+                     "a"
+                     "\x02"
+                     " b") }, /* blanks around a value */
+        { SPAN(BLOCK "\x00\x01"
+                     "a"
+                     "\x02"
+                     "b\t") },
+        { SPAN(BLOCK "\x00\x00\x01"
+                     "b") }, /* no name */
+        { SPAN(BLOCK "\x00\x01"
+                     "a"
+                     "\x01"
+                     "b"
+                     "\x84") }, /* pseudo behind others */
+        { SPAN(BLOCK "\x00\x02"
+                     "te"
+                     "\x04"
+                     "gzip") }, /* of connections */
+        { SPAN(BLOCK "\x00\x0a"
+                     "connection"
+                     "\x05"
+                     "close") },
+        { SPAN(BLOCK "\x0f\x0d\x02"
+                     "-1") }, /* content-length */
+        { SPAN(BLOCK "\x0f\x0d\x01"
+                     "1"
+                     "\x0f\x0d\x01"
+                     "1") },
+        { SPAN("\x83\x86\x04\x02"
+               "xy"
+               "\x01\x01h") }, /* a path without '/' */
     };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         struct drive d;
@@ -303,7 +347,9 @@ TEST(http2_bodies_are_as_long_as_they_said)
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         struct drive d;
         drive_open(&d);
-        EXPECT(say(&d, HEADERS, END_HEADERS, 1, SPAN(BLOCK "\x0f\x0d\x01" "5")) == ERR_OK);
+        EXPECT(say(&d, HEADERS, END_HEADERS, 1,
+                   SPAN(BLOCK "\x0f\x0d\x01"
+                              "5")) == ERR_OK);
         EXPECT(say(&d, DATA, 0, 1, table[i].first) == ERR_OK);
         EXPECT(say(&d, DATA, END_STREAM, 1, table[i].second) == ERR_OK);
         EXPECT(d.ends == table[i].good && d.closes == !table[i].good);
@@ -321,12 +367,18 @@ TEST(http2_connections_that_fail)
     } table[] = {
         { DATA, 0, 0, SPAN("x"), 1 },
         { DATA, 0, 3, SPAN("x"), 1 },
-        { DATA, PADDED, 1, SPAN("\x05" "abc"), 1 },
+        { DATA, PADDED, 1,
+          SPAN("\x05"
+               "abc"),
+          1 },
         { HEADERS, END_HEADERS, 0, SPAN(BLOCK), 1 },
         { HEADERS, END_HEADERS, 2, SPAN(BLOCK), 1 },
         { HEADERS, END_HEADERS | PRIORITIZED, 3, SPAN("\0\0\0\0"), 1 },
         { HEADERS, END_HEADERS, 3, SPAN("\x80"), 9 },
-        { HEADERS, END_HEADERS, 3, SPAN("\x00\x05" "a"), 9 },
+        { HEADERS, END_HEADERS, 3,
+          SPAN("\x00\x05"
+               "a"),
+          9 },
         { PRIORITY, 0, 1, SPAN("1234"), 6 },
         { RESET, 0, 1, SPAN("123"), 6 },
         { RESET, 0, 3, SPAN("1234"), 1 },
@@ -376,7 +428,10 @@ TEST(http2_header_blocks_are_bounded)
 
     drive_open(&d); /* a header of 4,000 bytes, 20 times by its number */
     buf_put(&d.in, "\0\x0f\xd8\1\4\0\0\0\1", 9);
-    buf_put(&d.in, BLOCK "\x40\x01" "a\x7f\xa1\x1e", 12);
+    buf_put(&d.in,
+            BLOCK "\x40\x01"
+                  "a\x7f\xa1\x1e",
+            12);
     memset(filler, 'v', sizeof(filler));
     buf_put(&d.in, filler, 4000);
     memset(filler, 0xbe, sizeof(filler));
@@ -632,5 +687,24 @@ TEST(http2_resets_come_and_go)
     heard(&d, SIZE_MAX);
     EXPECT(d.closes == 2 && d.close_code == H2_INTERNAL);
     EXPECT(code_of(find(&d, RESET)) == H2_INTERNAL && find(&d, DATA).type < 0);
+    EXPECT(drive_close(&d));
+}
+
+TEST(http2_peek_finds_only_whole_data_frames)
+{
+    struct drive d;
+    struct span found[3];
+    drive_open(&d);
+    put_frame(&d, HEADERS, END_HEADERS, 1, SPAN(BLOCK));
+    put_frame(&d, DATA, 0, 1, SPAN("one"));
+    put_frame(&d, DATA, 0, 1, SPAN("two"));
+    put_frame(&d, DATA, 0, 1, SPAN("cut"));
+    d.in.len--;
+    EXPECT(h2_peek_data(d.h2, buf_all(&d.in), found, 1) == 1);
+    EXPECT(h2_peek_data(d.h2, buf_all(&d.in), found, 3) == 2);
+    EXPECT(span_is(found[0], "one") && span_is(found[1], "two"));
+    EXPECT(feed(&d) == ERR_OK);
+    put_frame(&d, DATA, 0, 1, SPAN("no frame begins here"));
+    EXPECT(h2_peek_data(d.h2, buf_all(&d.in), found, 3) == 0);
     EXPECT(drive_close(&d));
 }

@@ -484,6 +484,19 @@ static bool take_preface(struct h2 *h, struct span *in)
     return h->preface_left == 0;
 }
 
+size_t h2_peek_data(const struct h2 *h, struct span in, struct span *out, size_t max)
+{
+    size_t n = 0;
+    struct span head, payload;
+    if (h->preface_left || h->part.len)
+        return 0;
+    while (n < max && span_take(&in, FRAME_HEAD, &head) &&
+           span_take(&in, big_u32(head.data) >> 8, &payload))
+        if (head.data[3] == H2_DATA)
+            out[n++] = payload;
+    return n;
+}
+
 void receive_frames(struct h2 *h, struct span in)
 {
     if (h->preface_left && !take_preface(h, &in))

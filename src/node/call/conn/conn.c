@@ -2,6 +2,7 @@
  * node/net handles the socket and its protocol. */
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "core/kv/prefetch.h"
 #include "io/process/process.h"
 
 /* ---- lifecycle ---- */
@@ -195,6 +196,27 @@ static void on_drained(struct net_conn *net)
     admit_release_conn(conn_of(net));
 }
 
+/* Looks up the keys of pipelined reads together, so that their cache misses overlap. */
+static void on_preview(struct net_conn *net, const struct span *payloads, size_t count)
+{
+    const struct node *n = conn_of(net)->node;
+    struct span keys[KV_PREFETCH_KEYS_MAX];
+    size_t n_keys = 0;
+    if (transfer_is_loading_snapshot(n))
+        return;
+    for (size_t i = 0; i < count; i++) {
+        keys[n_keys] = etcd_peek_read_key(payloads[i]);
+        n_keys += keys[n_keys].len > 0;
+        if (n_keys == KV_PREFETCH_KEYS_MAX || (n_keys && i + 1 == count)) {
+            if (n_keys == 1)
+                kv_prefetch_for_get(n->machine.kv, keys[0]);
+            else
+                kv_prefetch_for_gets(n->machine.kv, keys, n_keys);
+            n_keys = 0;
+        }
+    }
+}
+
 const struct net_events conn_events = { .secured = on_secured,
                                         .refused = on_refused,
                                         .oversized = on_oversized,
@@ -208,6 +230,7 @@ const struct net_events conn_events = { .secured = on_secured,
                                         .whole = call_on_preparsed_request,
                                         .data = call_on_h2_data,
                                         .message = call_on_grpc_message,
+                                        .preview = on_preview,
                                         .broken = call_on_h2_stream_error,
                                         .end = call_on_h2_half_close,
                                         .closed = call_on_h2_stream_closed };
