@@ -277,17 +277,16 @@ static void apply_committed(struct node *n)
     CHECK(commit >= index);
     if (commit - index > APPLY_PER_TURN)
         commit = index + APPLY_PER_TURN;
+    peers_flush(n); /* The other members write and apply their entries meanwhile. */
     int64_t ends_us = loop_coarse_clock_us() + APPLY_US;
     while (index < commit && !machine_is_bulk_delete_running(&n->machine)) {
         struct raft_entry e;
         if (index == prefetched && commit - index > 1)
             prefetched = prefetch_entries(n, index, commit);
         CHECK(raft_entry_at(n->state.replica->raft, index + 1, &e));
-        if (e.data.len > LARGE_ENTRY_BYTES && index >= r->ready_index) {
-            if (index > first) /* The replies to the entries before it must not wait for it. */
-                break;
-            peers_flush(n); /* The followers learn that it is committed, and apply it meanwhile. */
-        }
+        /* The replies to the entries before a large one must not wait for it. */
+        if (e.data.len > LARGE_ENTRY_BYTES && index >= r->ready_index && index > first)
+            break;
         index++;
         apply_entry(n, &e);
         if (index < commit && index >= r->ready_index && loop_coarse_clock_us() > ends_us)
