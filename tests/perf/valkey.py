@@ -74,7 +74,8 @@ def valkey() -> Iterator[Valkey]:
     port = free_port()
     with tempfile.TemporaryDirectory() as folder, subprocess.Popen(
             [VALKEY, "--bind", "127.0.0.1", "--port", str(port), "--dir", folder, "--save", "",
-             "--appendonly", "yes", "--appendfsync", "always"], stdout=subprocess.DEVNULL) as process:
+             "--appendonly", "yes", "--appendfsync", "always"],
+            stdout=subprocess.DEVNULL) as process:
         try:
             yield Valkey(process, port)
         finally:
