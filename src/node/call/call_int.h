@@ -42,7 +42,15 @@ struct cors {
     struct http_header headers[GATEWAY_CORS_HEADERS];
 };
 
-enum { SHARE_QUEUES = 61 };
+enum share_order { SHARE_BY_CALLER, SHARE_BY_CREDENTIAL, SHARE_BY_ROUTE, SHARE_ORDERS };
+enum { SHARE_QUEUES = 509 }; /* for each order; a hash selects one */
+
+/* Connections whose first postponed calls have the same hash. */
+struct share_queue {
+    struct conn *first, *last;
+    struct share_queue *next;
+    bool in_round;
+};
 
 /* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
@@ -50,17 +58,20 @@ struct share {
     bool spent;      /* the time had run out at the last check */
     unsigned etcd_calls;
     bool timers_began; /* a request's timer has fired in this iteration */
-    /* Round-robin queues of the connections that have calls postponed to a later event loop
-     * iteration. The caller's hash selects the queue. */
-    struct share_queue {
-        struct conn *first, *last;
-    } queues[SHARE_QUEUES];
-    size_t n_conns, current_queue;
+    bool backlogged;   /* new calls are postponed, even while the iteration has time left */
+    bool grew;         /* this iteration has postponed a call */
+    bool accepts_more; /* this iteration has left connections in a listener's backlog */
+    /* Since when every iteration has left input unread and has run no postponed call, or 0. */
+    int64_t behind_since_us;
+    /* For each order, the queues that take turns. The first one is next. */
+    struct share_round {
+        struct share_queue *first, *last;
+        struct share_queue queues[SHARE_QUEUES];
+    } rounds[SHARE_ORDERS];
+    size_t n_conns, turns;
     /* The connections whose first postponed call waits for the end of the cooldown. n_conns does
      * not count them. */
     struct share_queue cooling;
-    /* The last queue whose call started a cooldown. After a cooldown, the next queue goes first. */
-    size_t costly_queue;
 };
 
 enum { COOLDOWN_CLASSES = 1022 };
@@ -211,8 +222,6 @@ struct conn {
     struct reservation reserved; /* HTTP/1.1: for the responses of ended calls */
     /* queue of this connection's calls that are postponed to a later event loop iteration */
     struct postponed *postponed, *last_postponed;
-    /* next in the round-robin queue of connections with postponed calls */
-    struct conn *next_turn;
 };
 
 static inline struct conn *conn_of(struct net_conn *net)
@@ -233,11 +242,10 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 /* ---- share.c ---- */
 
 /* Returns false if the call must wait: this event loop iteration has used up its time for requests,
- * earlier calls of the same connection are waiting, or a cooldown applies. Sets *began_us in either
- * case. After running the call, pass that time to call_end_turn. */
+ * other requests are waiting, or a cooldown applies. Sets *began_us in either case. After running the call, pass that time to call_end_turn. */
 bool call_try_begin_turn(struct call *call, int64_t *began_us);
-/* Returns true if the call has run for so long that it started a cooldown. It may have ended. */
-bool call_end_turn(struct call *call, int64_t began_us);
+/* Starts a cooldown if the call has run for long. It may have ended. */
+void call_end_turn(struct call *call, int64_t began_us);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
 void call_enqueue_for_fair_scheduling(struct call *call,
@@ -255,7 +263,12 @@ void conn_drop_postponed_calls(struct conn *c);
 
 /* ---- cooldown.c ---- */
 
-void cooldown_classify_http_request(struct call *call, const struct http_request *r);
+/* What tells requests apart, besides their user or host. */
+struct request_hashes {
+    uint64_t credential, route;
+};
+struct request_hashes cooldown_classify_http_request(struct call *call,
+                                                     const struct http_request *r);
 /* Gives the call a class unless it has one. This must precede the call's turn, because an ended
  * call no longer has a user. */
 void cooldown_classify_call(struct call *call);

@@ -216,6 +216,12 @@ static void dispatch_event(struct net_thread *t, struct net_batch *b, const stru
 
 /* ---- batches ---- */
 
+static bool is_out_of_time(struct net *net)
+{
+    net->own.behind = !loop_left(net->options.loop);
+    return net->own.behind;
+}
+
 /* Dispatches the events from a network thread, within the same time budget per loop iteration as a
  * server without network threads. The remaining events wait for the next iteration. */
 static void on_mail(void *context)
@@ -225,13 +231,13 @@ static void on_mail(void *context)
     for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         while (b->replayed < b->records.n) {
             dispatch_event(t, b, &b->records.items[b->replayed++]);
-            if (b->replayed % RECORDS_PER_TIME_CHECK == 0 && !loop_left(t->net->options.loop))
+            if (b->replayed % RECORDS_PER_TIME_CHECK == 0 && is_out_of_time(t->net))
                 return;
         }
         mailbox_pop(from);
         t->credit += batch_flow_control_cost(b);
         net_batch_recycle(&t->batches, b);
-        if (!loop_left(t->net->options.loop))
+        if (is_out_of_time(t->net))
             return;
     }
 }

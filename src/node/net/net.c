@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "io/process/process.h"
+#include "node/net/input.h"
 #include "node/net/net_thread.h"
 
 enum { THREADS_FROM_PROCESSORS = 4, THREADS_DEFAULT_MAX = 8 };
@@ -82,8 +83,14 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
     net_thread_adopt_socket(least, c, socket);
 }
 
+bool net_has_unread_input(const struct net *net)
+{
+    return net->own.behind;
+}
+
 bool net_flush(struct net *net)
 {
+    net->own.behind = false;
     if (net->ended)
         return false;
     if (!net->n_threads)

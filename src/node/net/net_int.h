@@ -43,6 +43,7 @@ struct net_loop {
     void (*flushed)(struct net_conn *c); /* called after each send attempt; may be NULL */
     size_t sent_in_turn;                 /* bytes sent by the last transports_flush */
     bool again;                          /* the next iteration has work */
+    bool behind;                         /* this loop iteration has used up its time for input */
     bool secrets_came;                   /* a connection carried a secret in this loop iteration */
     uint8_t *read_buffer;                /* shared by all connections */
     struct buf output_spare; /* shared output buffer, used by one connection at a time */

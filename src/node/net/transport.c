@@ -216,6 +216,7 @@ static void on_ready(void *context, int fd, int events)
         t->gone = true; /* The socket failed while reading was paused, so close the connection. */
     if (events & LOOP_WRITE)
         transport_mark_dirty(t);
+    t->on->behind = !loop_left(t->on->loop);
 }
 
 /* ---- sending ---- */

@@ -123,6 +123,7 @@ void conn_accept(void *context, int listener, int events)
         n->metrics.connections_accepted++;
         conn_open(l, fd);
     }
+    n->state.serve->share.accepts_more = true;
 }
 
 /* ---- events ---- */

@@ -40,14 +40,16 @@ static uint16_t class_of_hash(uint64_t hash)
 /* An HTTP request is classified before it is authenticated, so its unverified credential stands in
  * for its user. A client that keeps changing these headers escapes the cooldown; only a rate limit
  * restrains it. */
-void cooldown_classify_http_request(struct call *call, const struct http_request *r)
+struct request_hashes cooldown_classify_http_request(struct call *call,
+                                                     const struct http_request *r)
 {
-    uint64_t hash = hash_bytes(r->method, call_hash_user_or_host(call));
-    hash = hash_bytes(route_prefix(r->path), hash);
+    struct request_hashes h = { .route =
+                                    hash_bytes(route_prefix(r->path), hash_bytes(r->method, 0)) };
     for (size_t i = 0; i < r->header_count; i++)
         if (carries_credential(r->headers[i].name))
-            hash = hash_bytes(r->headers[i].value, hash);
-    call->cost_class = class_of_hash(hash);
+            h.credential = hash_bytes(r->headers[i].value, h.credential);
+    call->cost_class = class_of_hash(call_hash_user_or_host(call) + h.credential + h.route);
+    return h;
 }
 
 inline void cooldown_classify_call(struct call *call)

@@ -3,18 +3,29 @@
  * Hundreds of costly requests can become ready at once, after one read from a socket or when a read
  * index arrives. Once an iteration has spent SHARE_US on requests, further calls are postponed.
  *
+ * A request that is still in its socket cannot overtake anything. So once input piles up, requests
+ * are only read and postponed, which is cheap, and reading comes before running them.
+ *
  * Each connection keeps its postponed calls in order, and the connections take turns, one call at a
  * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
- * others. A caller is a user, or a host if the call is not authenticated yet.
+ * others. A postponed HTTP request is not authenticated yet, and its host is a poor sign of its
+ * user: one application has many hosts, and many users share a proxy. So a connection waits in three
+ * queues at once: that of its user or host, of its credential, and of its route. The three orders
+ * alternate, and a request overtakes a burst if it differs from it in any of them.
  *
  * After a costly request, similar requests also wait for the end of a cooldown (cooldown.c). */
 #include "base/check.h"
 #include "node/call/call_int.h"
+#include "node/net/input.h"
 
 enum {
     /* The time that one iteration may spend on requests. It is much longer than an iteration with
      * only cheap requests, and longer than the resolution of the coarse clock. */
     SHARE_US = 10000,
+    /* The time for postponed calls. It is short, because a request needs several iterations. */
+    POSTPONED_US = 2000,
+    BEHIND_US = 4000,      /* input has piled up if some stays unread for this long */
+    READ_AHEAD_US = 30000, /* reading holds the postponed calls back for at most this long */
     ETCD_CALLS_PER_CLOCK_READ = 32,
 };
 
@@ -23,17 +34,20 @@ struct postponed {
     struct call *call;
     void (*resume)(struct call *call, enum err e);
     enum err e;
-    /* The queue of the user or host that made this call. While this call is the first postponed
-     * call of its connection, the connection waits for its turn in this queue. */
-    struct share_queue *queue;
-    bool cooling; /* the connection is in the queue `cooling` instead */
+    /* While this call is the first postponed call of its connection, the connection waits for its
+     * turn in these queues. */
+    struct place {
+        uint16_t queue;
+        struct conn *prev, *next;
+    } places[SHARE_ORDERS];
+    bool cooling; /* the connection is only in the queue `cooling`, by the links of places[0] */
 };
 
 void call_reset_loop_iteration_time_budget(struct node *n)
 {
-    n->state.serve->share.ends_us = 0;
-    n->state.serve->share.timers_began = false;
-    n->state.serve->share.spent = false;
+    struct share *s = &n->state.serve->share;
+    s->ends_us = 0;
+    s->timers_began = s->spent = s->grew = s->accepts_more = false;
 }
 
 static void begin_share(struct share *s)
@@ -63,8 +77,9 @@ static bool may_run_untimed(const struct call *call)
     struct serve *s = call->node->state.serve;
     const struct grpc_method *m = call->method;
     return m && m->api == GRPC_ETCD && !call_gateway(call) && !call->conn->postponed &&
-           !s->share.spent && !s->cooldown.active && strcmp(m->name, "Txn") != 0 &&
-           strcmp(m->name, "DeleteRange") != 0 && ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
+           !s->share.spent && !s->share.backlogged && !s->cooldown.active &&
+           strcmp(m->name, "Txn") != 0 && strcmp(m->name, "DeleteRange") != 0 &&
+           ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
 }
 
 inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
@@ -76,49 +91,109 @@ inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
     cooldown_classify_call(call);
     if (call->conn->postponed)
         return false;
-    return !(is_spent_at(&call->node->state.serve->share, *began_us) ||
-             cooldown_delays_call(call)) ||
+    struct share *s = &call->node->state.serve->share;
+    return !(is_spent_at(s, *began_us) || s->backlogged || cooldown_delays_call(call)) ||
            call->conn->relay;
 }
 
-inline bool call_end_turn(struct call *call, int64_t began_us)
+inline void call_end_turn(struct call *call, int64_t began_us)
 {
-    return began_us && cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us);
+    if (began_us)
+        cooldown_start_if_costly(call, loop_coarse_clock_us() - began_us);
 }
 
-static struct share_queue *queue_of(struct share *s, const struct conn *c)
+static struct place *place_of(const struct conn *c, int order)
 {
-    return c->postponed->cooling ? &s->cooling : c->postponed->queue;
+    return &c->postponed->places[order];
+}
+
+static void append_conn(struct share_queue *q, struct conn *c, int order)
+{
+    place_of(c, order)->prev = q->last;
+    place_of(c, order)->next = NULL;
+    *(q->last ? &place_of(q->last, order)->next : &q->first) = c;
+    q->last = c;
+}
+
+static void remove_conn(struct share_queue *q, const struct conn *c, int order)
+{
+    const struct place *p = place_of(c, order);
+    *(p->prev ? &place_of(p->prev, order)->next : &q->first) = p->next;
+    *(p->next ? &place_of(p->next, order)->prev : &q->last) = p->prev;
+}
+
+static void append_queue(struct share_round *r, struct share_queue *q)
+{
+    q->in_round = true;
+    q->next = NULL;
+    *(r->first ? &r->last->next : &r->first) = q;
+    r->last = q;
+}
+
+static struct share_queue *pop_queue(struct share_round *r)
+{
+    struct share_queue *q = r->first;
+    r->first = q->next;
+    q->in_round = false;
+    return q;
+}
+
+/* A queue that was idle goes first. It cannot do so again before the others have had their turn,
+ * because it stays in the round until it is found empty (as in RFC 8290 4.2). */
+static void join_round(struct share_round *r, struct share_queue *q, bool was_idle)
+{
+    if (!was_idle || !r->first) {
+        append_queue(r, q);
+        return;
+    }
+    q->in_round = true;
+    q->next = r->first;
+    r->first = q;
 }
 
 static void join_turns(struct share *s, struct conn *c)
 {
-    struct share_queue *q = queue_of(s, c);
-    c->next_turn = NULL;
-    *(q->first ? &q->last->next_turn : &q->first) = c;
-    q->last = c;
-    s->n_conns += !c->postponed->cooling;
+    for (int order = 0; order < SHARE_ORDERS; order++) {
+        struct share_queue *q = &s->rounds[order].queues[place_of(c, order)->queue];
+        append_conn(q, c, order);
+        if (!q->in_round)
+            join_round(&s->rounds[order], q, !c->postponed->cooling);
+    }
+    c->postponed->cooling = false;
+    s->n_conns++;
 }
 
 static void leave_turns(struct share *s, struct conn *c)
 {
-    struct share_queue *q = queue_of(s, c);
-    struct conn *before = NULL;
-    for (struct conn *at = q->first; at != c; at = at->next_turn)
-        before = at;
-    *(before ? &before->next_turn : &q->first) = c->next_turn;
-    if (q->last == c)
-        q->last = before;
-    s->n_conns -= !c->postponed->cooling;
+    if (c->postponed->cooling) {
+        remove_conn(&s->cooling, c, 0);
+        return;
+    }
+    for (int order = 0; order < SHARE_ORDERS; order++)
+        remove_conn(&s->rounds[order].queues[place_of(c, order)->queue], c, order);
+    s->n_conns--;
 }
 
+static void drop_empty_queues(struct share_round *r)
+{
+    struct share_queue *q = r->first;
+    r->first = NULL;
+    for (struct share_queue *next; q; q = next) {
+        next = q->next;
+        q->in_round = false;
+        if (q->first)
+            append_queue(r, q);
+    }
+}
+
+/* The connections were set aside in the order of their turns, and return in that order. */
 static void requeue_after_cooldown(struct share *s)
 {
-    s->current_queue = s->costly_queue;
+    for (int order = 0; order < SHARE_ORDERS; order++)
+        drop_empty_queues(&s->rounds[order]);
     while (s->cooling.first) {
         struct conn *c = s->cooling.first;
         leave_turns(s, c);
-        c->postponed->cooling = false;
         join_turns(s, c);
     }
 }
@@ -126,28 +201,41 @@ static void requeue_after_cooldown(struct share *s)
 static struct conn *next_conn(struct share *s)
 {
     CHECK(s->n_conns > 0);
-    do
-        s->current_queue = (s->current_queue + 1) % SHARE_QUEUES;
-    while (!s->queues[s->current_queue].first);
-    return s->queues[s->current_queue].first;
+    struct share_round *r = &s->rounds[s->turns % SHARE_ORDERS];
+    struct share_queue *q = pop_queue(r);
+    while (!q->first)
+        q = pop_queue(r);
+    append_queue(r, q);
+    return q->first;
 }
 
-void call_enqueue_for_fair_scheduling(struct call *call,
-                                      void (*resume)(struct call *call, enum err e), enum err e)
+static void postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e,
+                     struct request_hashes h)
 {
     struct node *n = call->node;
     struct conn *c = call->conn;
     struct share *s = &n->state.serve->share;
     struct postponed *p = mem_alloc(&n->alloc, sizeof(*p));
     *p = (struct postponed){ .call = call, .resume = resume, .e = e };
-    p->queue = &s->queues[call_hash_user_or_host(call) % SHARE_QUEUES];
-    cooldown_classify_call(call);
+    p->places[SHARE_BY_CALLER].queue = (uint16_t)(call_hash_user_or_host(call) % SHARE_QUEUES);
+    p->places[SHARE_BY_CREDENTIAL].queue = (uint16_t)(h.credential % SHARE_QUEUES);
+    p->places[SHARE_BY_ROUTE].queue = (uint16_t)(h.route % SHARE_QUEUES);
+    s->grew = true;
     call_hold(call);
     *(c->postponed ? &c->last_postponed->next : &c->postponed) = p;
     c->last_postponed = p;
     if (c->postponed == p)
         join_turns(s, c);
     node_schedule_immediate_loop_iteration(n);
+}
+
+/* The call is authenticated, so its user stands for its credential, and its class for its route. */
+void call_enqueue_for_fair_scheduling(struct call *call,
+                                      void (*resume)(struct call *call, enum err e), enum err e)
+{
+    cooldown_classify_call(call);
+    postpone(call, resume, e,
+             (struct request_hashes){ call_hash_user_or_host(call), call->cost_class });
 }
 
 bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer)
@@ -181,33 +269,56 @@ static void take_turn(struct share *s, struct conn *c)
     leave_turns(s, c);
     if (cooldown_delays_call(c->postponed->call)) {
         c->postponed->cooling = true;
-        join_turns(s, c);
+        append_conn(&s->cooling, c, 0);
         return;
     }
     struct postponed p = pop_postponed(c);
+    s->turns++;
     if (c->postponed)
         join_turns(s, c);
     if (!call_release_hold(p.call))
         return;
     int64_t began_us = loop_coarse_clock_us();
     p.resume(p.call, p.e);
-    if (call_end_turn(p.call, began_us))
-        s->costly_queue = s->current_queue;
+    call_end_turn(p.call, began_us);
     conn_close_if_half_closed_and_waiting(c);
+}
+
+/* Returns for how long the iterations have left input unread, or -1 if this one has read all. */
+static int64_t time_behind_us(struct serve *serve)
+{
+    struct share *s = &serve->share;
+    if (!s->accepts_more && !net_has_unread_input(serve->net)) {
+        s->behind_since_us = 0;
+        return -1;
+    }
+    int64_t now_us = loop_clock_us();
+    if (!s->behind_since_us)
+        s->behind_since_us = now_us;
+    return now_us - s->behind_since_us;
 }
 
 bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
+    int64_t behind_us = time_behind_us(n->state.serve);
+    bool requests_arrive = behind_us >= 0 && (s->grew || s->accepts_more);
+    s->backlogged = s->n_conns && requests_arrive && behind_us < READ_AHEAD_US;
+    if (s->backlogged)
+        return true;
     if (cooldown_end_if_expired(n))
         requeue_after_cooldown(s);
+    s->backlogged = behind_us >= BEHIND_US;
     if (!s->n_conns)
         return false;
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
     begin_share(s);
+    loop_spend(n->loop, requests_arrive ? SHARE_US : POSTPONED_US);
     do
         take_turn(s, next_conn(s));
-    while (s->n_conns && !call_event_loop_budget_is_spent(n));
+    while (s->n_conns && loop_left(n->loop) && !call_event_loop_budget_is_spent(n));
+    s->backlogged = s->backlogged || s->n_conns;
+    s->behind_since_us = 0;
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
 
@@ -235,7 +346,7 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
      * when it is routed, if the checkpoint is still loading. */
     static const struct work_ops unrouted = { .stateless = true };
     int64_t began_us;
-    cooldown_classify_http_request(call, r);
+    struct request_hashes hashes = cooldown_classify_http_request(call, r);
     if (call_try_begin_turn(call, &began_us)) {
         call_route_http_request(call, r);
         call_end_turn(call, began_us);
@@ -243,5 +354,5 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
     }
     call->http = *r;
     call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &unrouted);
-    call_enqueue_for_fair_scheduling(call, route_http, ERR_OK);
+    postpone(call, route_http, ERR_OK, hashes);
 }
