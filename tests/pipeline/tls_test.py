@@ -14,7 +14,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, target, wait_until
+from lib.node import (Node, ServerTest, confman_bin, confman_only, free_port, make_certificate,
+                      target, wait_until)
 from lib.web import curl
 
 
@@ -107,6 +108,47 @@ class TlsTest(ServerTest):
                               timeout=60)
         client.put(self.name("k"), b"x" * 1_000_000)
         self.assertEqual(len(client.get(self.name("k"))[0]), 1_000_000)
+
+
+@confman_only
+class ResumptionTest(unittest.TestCase):
+    """Which sessions hold at another server, and so also after a restart."""
+
+    def serve(self, cert, key, *args):
+        node = Node(args=("--cert-file", cert, "--key-file", key, *args))
+        node.cert, node.key, node.shows_certificate = cert, key, True
+        return self.enterContext(node)
+
+    def resumes(self, first, second, version=ssl.TLSVersion.TLSv1_3):
+        context = ssl.create_default_context(cafile=first.cert)
+        context.load_verify_locations(second.cert)
+        context.load_cert_chain(first.cert, first.key)
+        context.maximum_version, session, reused = version, None, []
+        for node in first, first, second:
+            with socket.create_connection(("127.0.0.1", node.port), 60) as raw:
+                with context.wrap_socket(raw, server_hostname="localhost", session=session) as s:
+                    s.sendall(b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n")
+                    self.assertIn(b" 200 ", s.recv(4096))
+                    session = s.session
+                    reused.append(s.session_reused)
+        self.assertEqual(reused[:2], [False, True])
+        return reused[2]
+
+    def certificate(self):
+        return make_certificate(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def test_only_with_the_same_certificate_and_tls_1_3(self):
+        files = self.certificate()
+        first, second = self.serve(*files), self.serve(*files)
+        self.assertTrue(self.resumes(first, second))
+        self.assertFalse(self.resumes(first, second, ssl.TLSVersion.TLSv1_2))
+        self.assertFalse(self.resumes(first, self.serve(*self.certificate())))
+
+    def test_never_in_place_of_a_client_certificate(self):
+        cert, key = self.certificate()
+        strict = [self.serve(cert, key, "--trusted-ca-file", cert) for _ in range(2)]
+        self.assertFalse(self.resumes(*strict))
+        self.assertFalse(self.resumes(self.serve(cert, key), strict[0]))
 
 
 class Signer:

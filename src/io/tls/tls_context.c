@@ -407,6 +407,8 @@ static enum err make(const struct tls_options *o, SSL_CTX **out, char *why)
         e = set_ciphers(ctx, o->ciphers, why);
     if (e == ERR_OK)
         e = load_own(ctx, o, why);
+    if (e == ERR_OK && !o->client && given(o->key_file))
+        tls_derive_portable_ticket_secret(ctx);
     trust(ctx);
     if (e == ERR_OK)
         e = load_trusted(ctx, o, why);

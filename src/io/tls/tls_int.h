@@ -31,6 +31,8 @@ SSL_CTX *tls_new_mutual_context(bool client);
 void tls_enable_session_tickets(SSL_CTX *ctx);
 /* The client's side of tls_resume. `server` must live as long as the connection. */
 void tls_offer_session(SSL *ssl, char *server);
+/* Call this once the server's context has its certificate and key. */
+void tls_derive_portable_ticket_secret(SSL_CTX *ctx);
 /* Appends, as DER, the CAs between the peer's certificate and the trust anchor. */
 void tls_append_peer_intermediate_certs(const SSL *ssl, struct buf *out);
 

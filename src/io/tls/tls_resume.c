@@ -1,12 +1,78 @@
 /* TLS session resumption. A resumed handshake neither presents nor verifies the peer's certificate
  * chain. Each ticket therefore records when that chain expires, and is not accepted afterwards. A
  * change of the trusted CAs or the revocations also invalidates tickets: it creates a new TLS
- * context, which cannot decrypt the tickets of the old one. */
+ * context, which cannot decrypt the tickets of the old one.
+ *
+ * A portable ticket is an exception. Its keys derive from the server's certificate and private key,
+ * so it holds after a restart and on every member with that certificate. Whoever has the private
+ * key can pose as the server anyway, and must gain nothing else. So a ticket is portable only if it
+ * names no client, and only in TLS 1.3, where its secret does not decrypt recorded traffic. */
+#include <openssl/core_names.h>
+#include <openssl/err.h>
+#include <openssl/hmac.h>
+#include <openssl/rand.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
 #include "base/check.h"
 #include "io/tls/tls_int.h"
+
+enum { SECRET_BYTES = 32, NAME_BYTES = 16, IV_BYTES = 16, PORTABLE_LIFETIME_S = 24 * 3600 };
+
+/* The first byte of a ticket's name. The rest is random, and gives each ticket its own keys. */
+enum ticket_kind { TICKET_LOCAL, TICKET_PORTABLE, TICKET_KINDS };
+
+/* Belongs to its SSL_CTX. */
+struct ticket_secrets {
+    uint8_t of[TICKET_KINDS][SECRET_BYTES];
+};
+
+static void free_secrets(void *parent, void *data, CRYPTO_EX_DATA *all, int index, long n, void *p)
+{
+    (void)parent, (void)all, (void)index, (void)n, (void)p;
+    OPENSSL_clear_free(data, sizeof(struct ticket_secrets));
+}
+
+static int secrets_index(void)
+{
+    static int index = -1; /* contexts are opened by one thread */
+    if (index < 0)
+        index = SSL_CTX_get_ex_new_index(0, NULL, NULL, NULL, free_secrets);
+    CHECK(index >= 0);
+    return index;
+}
+
+static bool is_portable(const SSL *ssl, SSL_SESSION *session)
+{
+    return SSL_version(ssl) == TLS1_3_VERSION && !SSL_SESSION_get0_peer(session) &&
+           !(SSL_get_verify_mode(ssl) & SSL_VERIFY_FAIL_IF_NO_PEER_CERT);
+}
+
+/* Sets the keys of a new ticket, or of one that a client shows. See
+ * SSL_CTX_set_tlsext_ticket_key_evp_cb(3) for the results. */
+static int set_ticket_keys(SSL *ssl, unsigned char *name, unsigned char *iv, EVP_CIPHER_CTX *cipher,
+                           EVP_MAC_CTX *mac, int is_new)
+{
+    const struct ticket_secrets *s = SSL_CTX_get_ex_data(SSL_get_SSL_CTX(ssl), secrets_index());
+    if (is_new) {
+        if (RAND_bytes(name, NAME_BYTES) != 1 || RAND_bytes(iv, IV_BYTES) != 1)
+            return -1;
+        name[0] = is_portable(ssl, SSL_get_session(ssl)) ? TICKET_PORTABLE : TICKET_LOCAL;
+    }
+    if (name[0] >= TICKET_KINDS)
+        return 0;
+    uint8_t keys[2 * SECRET_BYTES];
+    char digest[] = "SHA256";
+    const OSSL_PARAM params[] = {
+        OSSL_PARAM_utf8_string(OSSL_MAC_PARAM_DIGEST, digest, sizeof(digest) - 1), OSSL_PARAM_END
+    };
+    bool good = HMAC(EVP_sha512(), s->of[name[0]], SECRET_BYTES, name, NAME_BYTES, keys, NULL) &&
+                EVP_CipherInit_ex(cipher, EVP_aes_256_cbc(), NULL, keys, iv, is_new) == 1 &&
+                EVP_MAC_init(mac, keys + SECRET_BYTES, SECRET_BYTES, params) == 1;
+    OPENSSL_cleanse(keys, sizeof(keys));
+    /* A client of TLS 1.3 uses a ticket only once (RFC 8446 C.4), so it gets a new one. */
+    return !good ? -1 : !is_new && SSL_version(ssl) == TLS1_3_VERSION ? 2 : 1;
+}
 
 /* Returns the earliest expiry in the peer's certificate chain, or INT64_MAX if there is no
  * chain. */
@@ -69,6 +135,8 @@ void tls_append_peer_intermediate_certs(const SSL *ssl, struct buf *out)
 static int write_ticket(SSL *ssl, void *context)
 {
     (void)context;
+    if (is_portable(ssl, SSL_get_session(ssl)))
+        SSL_SESSION_set_timeout(SSL_get_session(ssl), PORTABLE_LIFETIME_S);
     if (SSL_session_reused(ssl))
         return 1;
     int64_t ends = chain_ends_s(ssl);
@@ -88,8 +156,9 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     void *data = NULL;
     size_t len = 0;
     int64_t ends = 0;
-    (void)ssl, (void)name, (void)name_len, (void)context;
-    bool good = status == SSL_TICKET_SUCCESS || status == SSL_TICKET_SUCCESS_RENEW;
+    (void)context;
+    bool good = (status == SSL_TICKET_SUCCESS || status == SSL_TICKET_SUCCESS_RENEW) && name_len &&
+                (name[0] == TICKET_LOCAL || is_portable(ssl, session));
     if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len >= sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
     /* Use <=, because OpenSSL too treats a certificate as expired when the time equals notAfter. */
@@ -104,6 +173,27 @@ void tls_enable_session_tickets(SSL_CTX *ctx)
      * checks that the certificate has not expired, which the cache would not do. */
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_session_ticket_cb(ctx, write_ticket, read_ticket, NULL);
+    /* Without a new key exchange, the ticket's secret would decrypt the resumed connection. */
+    SSL_CTX_clear_options(ctx, SSL_OP_ALLOW_NO_DHE_KEX);
+    struct ticket_secrets *s = OPENSSL_malloc(sizeof(*s));
+    CHECK(s && RAND_priv_bytes((unsigned char *)s, sizeof(*s)) == 1);
+    CHECK(SSL_CTX_set_ex_data(ctx, secrets_index(), s) == 1);
+    CHECK(SSL_CTX_set_tlsext_ticket_key_evp_cb(ctx, set_ticket_keys) == 1);
+}
+
+void tls_derive_portable_ticket_secret(SSL_CTX *ctx)
+{
+    struct ticket_secrets *s = SSL_CTX_get_ex_data(ctx, secrets_index());
+    unsigned char *key = NULL, *cert = NULL;
+    int key_len = i2d_PrivateKey(SSL_CTX_get0_privatekey(ctx), &key);
+    int cert_len = i2d_X509(SSL_CTX_get0_certificate(ctx), &cert);
+    /* A key that cannot be exported leaves the random secret in place. */
+    if (key_len > 0 && cert_len > 0)
+        CHECK(
+            HMAC(EVP_sha256(), key, key_len, cert, (size_t)cert_len, s->of[TICKET_PORTABLE], NULL));
+    OPENSSL_clear_free(key, key_len > 0 ? (size_t)key_len : 0);
+    OPENSSL_free(cert);
+    ERR_clear_error();
 }
 
 /* ---- the client's side ---- */
