@@ -1,10 +1,12 @@
 """Measures a fleet of resolved subscriptions on three members, with TLS and a token.
 
-    tests/py tests/perf/fleet.py [--clients 50000] [--rounds 5] [--plain]
+    tests/py tests/perf/fleet.py [--clients 50000] [--rounds 5] [--plain] [--resume] [--no-bare]
 
 Each subscription has its own WebSocket connection (tests/push) and a view of ten configs. The
 fleet connects and receives some changes. Then a follower is killed and restarted, and its clients
-reconnect while another client writes. With --plain, the subscribers do not use TLS.
+reconnect while another client writes. With --plain, the subscribers do not use TLS. They return
+with a full handshake, as to members that each have their own certificate, unless --resume is given.
+If two members have too few descriptors for the fleet, the rest must find the restarted one.
 
 The same fleet then follows three servers that do nothing but send the change and read the
 acknowledgements (bare_push). That shows the limit of the machine.
@@ -168,17 +170,29 @@ def measure_reconnecting(cluster, fleet):
         waits.append((time.monotonic() - sent) * 1000)
 
     victim = cluster.followers()[-1]    # not the first member, which receives the writes
+    others = [member.process for member in cluster.running() if member is not victim]
+    server_us, client_us = cpu_us(others), cpu_us(fleet.processes)
     waits, first_term, began = [], term(), time.monotonic()
     victim.kill()
     victim.start()
     write()
     fleet.publish()
-    fleet.await_delivery(write)
-    show("a follower is killed: until all have the next change",
-         (time.monotonic() - began) * 1000, "ms")
+    reports = fleet.await_delivery(write)
+    took_s = time.monotonic() - began
+    server_us, client_us = cpu_us(fleet.servers()) - server_us, cpu_us(fleet.processes) - client_us
+    show("a follower is killed: until all have the next change", took_s * 1000, "ms")
+    show("  server CPU", server_us / 1000, "ms")
+    show("  client CPU", client_us / 1000, "ms")
+    for name, what in (("broken", "connections that broke or were closed at the limit"),
+                       ("refused", "refusals by --subscribe-rate"), ("resumed", "resumed sessions")):
+        show("  " + what, sum(report[name] for report in reports))
     show("  elections", term() - first_term)
     show("  median of %d writes" % len(waits), statistics.median(waits), "ms")
     show("  longest write", max(waits), "ms")
+    print("| %s subscribers have the next change after their member is killed | %.1f s (CPU: servers"
+          " %.1f s, clients %.1f s, on %d processors) | 10 s |"
+          % (format(fleet.clients, ","), took_s, server_us / 1e6, client_us / 1e6,
+             len(os.sched_getaffinity(0))), flush=True)
 
 
 def prepare(cluster):
@@ -197,6 +211,8 @@ def main():
     parser.add_argument("--clients", type=int, default=50000)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--plain", action="store_true")
+    parser.add_argument("--resume", action="store_true")
+    parser.add_argument("--no-bare", action="store_true")
     options = parser.parse_args()
     needed = max(options.clients // 3, min(options.clients, CLIENTS_PER_PROCESS))
     if descriptors < needed + SPARE_DESCRIPTORS:
@@ -210,11 +226,13 @@ def main():
                 member.args += ["--listen", "%s,http://127.0.0.1:%s" % (member.url, ports[-1])]
         with cluster, contextlib.closing(Fleet(cluster, options.clients)) as fleet:
             args = ["--port", ",".join(ports), "--fleet", prepare(cluster)]
+            args += [] if options.resume else ["--forget"]
             measure_connecting(cluster, fleet, args + ([] if options.plain else ["--tls"]))
             took_ms = measure_changes(fleet, options.rounds)
             measure_reconnecting(cluster, fleet)
-        show("confman's time until all have acknowledged, beside theirs",
-             100 * took_ms / measure_bare(folder, options), "%")
+        if not options.no_bare:
+            show("confman's time until all have acknowledged, beside theirs",
+                 100 * took_ms / measure_bare(folder, options), "%")
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 /* subscribers: many WebSocket subscribers, spread over servers, and one publisher:
  *
  *   subscribers --port P[,P...] [--clients N] [--rate N] [--seconds S] [--idle]
- *               [--cut S [--rude]] [--tls] [--fleet TOKEN]
+ *               [--cut S [--rude]] [--tls [--forget]] [--fleet TOKEN]
  *
  * The publisher PUTs a config N times a second at the first port; its value says which publication
  * it is and when it was sent. Every subscriber acknowledges what it hears and, when its connection
@@ -12,7 +12,8 @@
  * --rude: they come back at once, and again 10 ms after each refusal. One thread.
  *
  * With --fleet, subscriptions are resolved and use the token, and the caller publishes. For each
- * publication number on standard input, a report is printed once all subscribers have it. */
+ * publication number on standard input, a report is printed once all subscribers have it. Like the
+ * SDKs, they resume their TLS sessions, unless --forget is given, and send the digest of their view. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -33,17 +34,20 @@
 
 enum { CLIENTS_MAX = 50000, PORTS_MAX = 8, EVENTS = 256, OPENING_MAX = 100, WAIT_MS = 100 };
 enum { LATENCIES_MAX = 4 << 20, GIVE_UP_S = 30, WINDOW_US = 1000000, RUDE_US = 10000 };
-enum { FLEET_GIVE_UP_S = 300 };
+enum { FLEET_GIVE_UP_S = 300, BACKOFF_MIN_US = 100000, BACKOFF_MAX_US = 5000000, DIGEST_MAX = 64 };
 
 enum state { WAITING, OPENING, SUBSCRIBING, HEARING };
 
 struct client {
     int fd;
     SSL *tls;
+    SSL_SESSION *session;
     enum state state;
     size_t port;
-    int64_t again_us;        /* WAITING: when to try */
-    int64_t reconnect_us;    /* what the server has told */
+    int64_t again_us;     /* WAITING: when to try */
+    int64_t reconnect_us; /* what the server has told */
+    int64_t backoff_us;   /* of a fleet: the longest wait after the next failure */
+    char digest[DIGEST_MAX + 1];
     int64_t revision, heard; /* highest; the newest publication */
     struct buf in;
 };
@@ -52,7 +56,7 @@ static struct {
     int ports[PORTS_MAX];
     size_t n_ports, n, opening, hearing;
     double rate, seconds, cut;
-    bool idle, rude, has_input;
+    bool idle, rude, forgets, has_input;
     const char *fleet_token;
     SSL_CTX *tls;
     struct client *clients;
@@ -61,7 +65,7 @@ static struct {
     struct buf answer, frame;
     int64_t published, sent_us, next_us, end_us, begun_us;
     bool asked; /* a PUT is on its way */
-    int64_t missed, repeated, broken, refused, latencies, failed;
+    int64_t missed, repeated, broken, refused, latencies, failed, resumed;
     uint32_t *latency;
     /* since they were cut: */
     int64_t cut_us, back_us, window_us, in_window, most_in_window;
@@ -97,12 +101,24 @@ static void send_all(int fd, struct span s)
         return; /* the next read tells */
 }
 
+static int keep_session(SSL *tls, SSL_SESSION *session)
+{
+    struct client *c = SSL_get_app_data(tls);
+    SSL_SESSION_free(c->session);
+    c->session = session;
+    return 1;
+}
+
 /* The key exchange is fixed, because its cost varies tenfold with the system's default. */
 static void use_tls(void)
 {
     all.tls = SSL_CTX_new(TLS_client_method());
     CHECK(all.tls && SSL_CTX_set1_groups_list(all.tls, "X25519"));
     SSL_CTX_set_mode(all.tls, SSL_MODE_RELEASE_BUFFERS);
+    SSL_CTX_set_session_cache_mode(all.tls, SSL_SESS_CACHE_CLIENT | SSL_SESS_CACHE_NO_INTERNAL);
+    SSL_CTX_sess_set_new_cb(all.tls, keep_session);
+    /* The error of an unexpected end would discard the session. */
+    SSL_CTX_set_options(all.tls, SSL_OP_IGNORE_UNEXPECTED_EOF);
     CHECK(signal(SIGPIPE, SIG_IGN) != SIG_ERR);
 }
 
@@ -177,6 +193,8 @@ static void broke(struct client *c, int64_t after_us)
     all.opening -= c->state == OPENING || c->state == SUBSCRIBING;
     if (c->fd >= 0)
         close(c->fd);
+    if (c->tls)
+        SSL_set_shutdown(c->tls, SSL_SENT_SHUTDOWN); /* keeps the session resumable */
     SSL_free(c->tls);
     c->tls = NULL;
     c->fd = -1;
@@ -186,12 +204,21 @@ static void broke(struct client *c, int64_t after_us)
     buf_reset(&c->in);
 }
 
+/* The SDKs wait for the server's delay once, and add a random time that doubles with each failure. */
+static int64_t fleet_delay_us(struct client *c)
+{
+    bool first = c->state == HEARING || !c->backoff_us;
+    c->backoff_us = first ? BACKOFF_MIN_US : 2 * c->backoff_us;
+    c->backoff_us = c->backoff_us < BACKOFF_MAX_US ? c->backoff_us : BACKOFF_MAX_US;
+    return (first ? c->reconnect_us : 0) + rand() % c->backoff_us;
+}
+
 static void begin(struct client *c)
 {
     struct epoll_event e = { .events = EPOLLIN | EPOLLRDHUP, .data.ptr = c };
     c->fd = open_socket(all.ports[c->port], true);
     if (c->fd < 0) {
-        broke(c, WAIT_MS * 1000);
+        broke(c, all.fleet_token ? fleet_delay_us(c) : WAIT_MS * 1000);
         return;
     }
     fcntl(c->fd, F_SETFL, O_NONBLOCK);
@@ -200,7 +227,8 @@ static void begin(struct client *c)
     epoll_ctl(all.epoll, EPOLL_CTL_ADD, c->fd, &e);
     if (all.tls) {
         c->tls = SSL_new(all.tls);
-        CHECK(c->tls && SSL_set_fd(c->tls, c->fd));
+        CHECK(c->tls && SSL_set_fd(c->tls, c->fd) && SSL_set_app_data(c->tls, c));
+        CHECK(all.forgets || SSL_set_session(c->tls, c->session));
     }
     if (!c->tls || SSL_connect(c->tls) == 1)
         send_upgrade(c);
@@ -262,6 +290,7 @@ static bool opened(struct client *c)
         return false;
     }
     count_back();
+    all.resumed += c->tls && SSL_session_reused(c->tls);
     buf_consume(&c->in, (size_t)(end - c->in.data) + 4);
     c->state = SUBSCRIBING;
     /* A fleet has several processes, whose instance names must differ. */
@@ -270,8 +299,10 @@ static bool opened(struct client *c)
         first + (c - all.clients));
     if (all.fleet_token)
         say(c,
-            "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/\",\"resolve\":true,\"runs\":%lld}",
-            (long long)c->revision);
+            "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/"
+            "\",\"resolve\":true,\"runs\":%lld%s%s%s}",
+            (long long)c->revision, *c->digest ? ",\"digest\":\"" : "", c->digest,
+            *c->digest ? "\"" : "");
     else if (c->revision)
         say(c, "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"push/\",\"revision\":%lld}",
             (long long)c->revision);
@@ -284,6 +315,11 @@ static bool opened(struct client *c)
 static void on_view(struct client *c, struct span text, int64_t revision)
 {
     int64_t number = number_behind(text, "\"value\":\"", -1);
+    const uint8_t *digest = memmem(text.data, text.len, "\"digest\":\"", 10);
+    struct span rest = digest ? span_from(text, (size_t)(digest - text.data) + 10) : SPAN("\"");
+    const uint8_t *end = memchr(rest.data, '"', rest.len);
+    CHECK(end && end - rest.data <= DIGEST_MAX);
+    snprintf(c->digest, sizeof(c->digest), "%.*s", (int)(end - rest.data), (const char *)rest.data);
     if (number > c->heard && all.latencies < LATENCIES_MAX)
         all.latency[all.latencies++] = (uint32_t)(clock_us() - number_behind(text, " at ", 0));
     c->heard = number > c->heard ? number : c->heard;
@@ -346,7 +382,7 @@ static void on_client(struct client *c)
         return;
     if (got <= 0) {
         all.broken++;
-        broke(c, all.rude ? 0 : c->reconnect_us);
+        broke(c, all.rude ? 0 : all.fleet_token ? fleet_delay_us(c) : c->reconnect_us);
         return;
     }
     buf_put(&c->in, room, (size_t)got);
@@ -468,12 +504,13 @@ static int report(bool complete, double seconds)
     for (size_t i = 0; i < all.n; i++)
         silent += all.clients[i].heard < all.published;
     qsort(all.latency, (size_t)all.latencies, sizeof(all.latency[0]), by_size);
-    printf("clients=%zu published=%lld per_s=%.0f heard=%lld p50_ms=%.2f p99_ms=%.2f max_ms=%.2f "
-           "missed=%lld repeated=%lld behind=%lld broken=%lld refused=%lld failed=%lld\n",
-           all.n, (long long)all.published, (double)all.published / seconds,
-           (long long)all.latencies, at_share(0.5), at_share(0.99), at_share(1),
-           (long long)all.missed, (long long)all.repeated, (long long)silent, (long long)all.broken,
-           (long long)all.refused, (long long)all.failed);
+    printf(
+        "clients=%zu published=%lld per_s=%.0f heard=%lld p50_ms=%.2f p99_ms=%.2f max_ms=%.2f "
+        "missed=%lld repeated=%lld behind=%lld broken=%lld refused=%lld failed=%lld resumed=%lld\n",
+        all.n, (long long)all.published, (double)all.published / seconds, (long long)all.latencies,
+        at_share(0.5), at_share(0.99), at_share(1), (long long)all.missed, (long long)all.repeated,
+        (long long)silent, (long long)all.broken, (long long)all.refused, (long long)all.failed,
+        (long long)all.resumed);
     if (all.cut_us)
         printf("most_back_in_a_second=%lld all_back_ms=%lld\n", (long long)all.most_in_window,
                (long long)(all.back_us - all.cut_us) / 1000);
@@ -545,6 +582,8 @@ static void read_options(int argc, char **argv)
             all.idle = true;
         else if (strcmp(argv[i], "--rude") == 0)
             all.rude = true;
+        else if (strcmp(argv[i], "--forget") == 0)
+            all.forgets = true;
         else if (strcmp(argv[i], "--tls") == 0)
             use_tls();
         else if (has && strcmp(argv[i], "--fleet") == 0)
@@ -568,7 +607,7 @@ int main(int argc, char **argv)
     read_options(argc, argv);
     if (!all.n_ports || !all.n || all.n > CLIENTS_MAX || all.rate <= 0) {
         fprintf(stderr, "subscribers --port P[,P...] [--clients N] [--rate N] [--seconds S] "
-                        "[--idle] [--cut S [--rude]] [--tls] [--fleet TOKEN]\n");
+                        "[--idle] [--cut S [--rude]] [--tls [--forget]] [--fleet TOKEN]\n");
         return 2;
     }
     CHECK(getrlimit(RLIMIT_NOFILE, &files) == 0);

@@ -134,11 +134,13 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
     size_t from = replica_members(n)->n
                       ? (size_t)prng_below(&n->state.streams->prng, replica_members(n)->n)
                       : 0;
+    int64_t others = 0;
     for (size_t i = 0; i < replica_members(n)->n; i++) {
         const struct member *m = &replica_members(n)->members[(from + i) % replica_members(n)->n];
         struct span rest = m->info.client_url;
         if (m->id == n->header.member_id || !peers_connected(n, m->id))
             continue;
+        others += rest.len > 0;
         while (rest.len && place.n < PUSH_ENDPOINTS_MAX) {
             const uint8_t *comma = memchr(rest.data, ',', rest.len);
             size_t len = comma ? (size_t)(comma - rest.data) : rest.len;
@@ -146,7 +148,9 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
             rest = span_from(rest, comma ? len + 1 : len);
         }
     }
-    int64_t spread = n->state.streams->subscriptions->n_streams * 1000 / n->params.subscribe_rate;
+    /* The other members share this one's clients, and each admits them at the full rate. */
+    int64_t rate = n->params.subscribe_rate * (others ? others : 1);
+    int64_t spread = n->state.streams->subscriptions->n_streams * 1000 / rate;
     spread = spread < PUSH_RECONNECT_MIN_MS ? PUSH_RECONNECT_MIN_MS : spread;
     place.reconnect_ms = 1 + (int64_t)prng_below(&n->state.streams->prng, (uint64_t)spread);
     return place;
