@@ -155,8 +155,13 @@ def measure_bare(folder, options):
     with contextlib.closing(BareFleet(options.clients, ports, tls_files)) as fleet:
         fleet.publish()
         fleet.await_acknowledgements()
+        began = time.monotonic()
         fleet.start(["--port", ",".join(ports), "--fleet", "x", *(["--tls"] if tls_files else [])])
         fleet.await_delivery()
+        show("to connect a third of the fleet, without any wait",
+             (time.monotonic() - began) * 1000 / 3, "ms")
+        show("server CPU to connect one", cpu_us(fleet.servers()) / fleet.clients, "us")
+        show("client CPU to connect one", cpu_us(fleet.processes) / fleet.clients, "us")
         return measure_changes(fleet, options.rounds)
 
 
