@@ -33,10 +33,11 @@ def prepare(node):
     for project in "busy", "other":
         root.put("projects/" + project, {})
         keys.append(root.post("projects/%s/keys" % project, dict(environment="prod"))["key"])
+    users = (["user-%d-%d" % (i, k) for k in range(5)] for i in range(OBJECTS))
     root.post("import?format=flags&environment=prod", dict(flags={
-        "busy.f%d" % i: dict(FLAG, targeting={"if": [
-            {"in": [{"var": "targetingKey"}, ["user-%d-%d" % (i, k) for k in range(5)]]}, "on", None]})
-        for i in range(OBJECTS)}))
+        "busy.f%d" % i: dict(FLAG, targeting={"if": [{"in": [{"var": "targetingKey"}, names]},
+                                                     "on", None]})
+        for i, names in enumerate(users)}))
     root.post("import?format=json&environment=prod&prefix=busy/&wait=true",
               {"k%d" % i: i for i in range(OBJECTS)})
     root.put("config/other/small?environment=prod", dict(value=1))
@@ -58,9 +59,8 @@ class Server:
         raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # A reset drops the requests, which a normal close would not.
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        link = self.contexts[protocol].wrap_socket(raw, server_hostname="localhost",
+        return self.contexts[protocol].wrap_socket(raw, server_hostname="localhost",
                                                    session=self.sessions.get(protocol))
-        return link
 
     def clocks_ms(self):
         with open("/proc/%d/schedstat" % self.node.process.pid, encoding="ascii") as f:
@@ -115,7 +115,7 @@ def main():
     parser.add_argument("--verbose", action="store_true")
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    waits: dict[str, list[list[float]]] = {name: [] for name in options.only.split(",")}
+    waits = {name: [] for name in options.only.split(",")}
     for threads in "0", "1":
         with Node(tls=True, args=("--network-threads", threads, "--bcrypt-cost", "4",
                                   "--head-timeout-ms", "120000")) as node:
@@ -127,9 +127,10 @@ def main():
                     print(name, protocol, threads, *("%.0f/%.0f" % tuple(w) for w in seen),
                           flush=True)
     for name, seen in waits.items():
-        print("| a small read during another user's burst of %s %s | waits up to %.0f ms (%.0f ms of"
-              " the server's CPU) | 50 ms |" % (format(options.requests, ","), BURSTS[name][2],
-                                               max(w[1] for w in seen), max(w[0] for w in seen)))
+        cpu_ms, wall_ms = map(max, zip(*seen))
+        print(f"| a small read during another user's burst of {options.requests:,} "
+              f"{BURSTS[name][2]} | waits up to {wall_ms:.0f} ms ({cpu_ms:.0f} ms of the server's "
+              "CPU) | 50 ms |")
 
 
 if __name__ == "__main__":

@@ -189,13 +189,14 @@ def measure_reconnecting(cluster, fleet):
     show("  server CPU", server_us / 1000, "ms")
     show("  client CPU", client_us / 1000, "ms")
     for name, what in (("broken", "connections that broke or were closed at the limit"),
-                       ("refused", "refusals by --subscribe-rate"), ("resumed", "resumed sessions")):
+                       ("refused", "refusals by --subscribe-rate"),
+                       ("resumed", "resumed sessions")):
         show("  " + what, sum(report[name] for report in reports))
     show("  elections", term() - first_term)
     show("  median of %d writes" % len(waits), statistics.median(waits), "ms")
     show("  longest write", max(waits), "ms")
-    print("| %s subscribers have the next change after their member is killed | %.1f s (CPU: servers"
-          " %.1f s, clients %.1f s, on %d processors) | 10 s |"
+    print("| %s subscribers have the next change after their member is killed | %.1f s (CPU: "
+          "servers %.1f s, clients %.1f s, on %d processors) | 10 s |"
           % (format(fleet.clients, ","), took_s, server_us / 1e6, client_us / 1e6,
              len(os.sched_getaffinity(0))), flush=True)
 
