@@ -13,7 +13,8 @@
  *
  * With --fleet, subscriptions are resolved and use the token, and the caller publishes. For each
  * publication number on standard input, a report is printed once all subscribers have it. Like the
- * SDKs, they resume their TLS sessions, unless --forget is given, and send the digest of their view. */
+ * SDKs, they resume their TLS sessions, unless --forget is given, and send the digest of their
+ * view. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -204,7 +205,8 @@ static void broke(struct client *c, int64_t after_us)
     buf_reset(&c->in);
 }
 
-/* The SDKs wait for the server's delay once, and add a random time that doubles with each failure. */
+/* The SDKs wait for the server's delay once, and add a random time that doubles with each
+ * failure. */
 static int64_t fleet_delay_us(struct client *c)
 {
     bool first = c->state == HEARING || !c->backoff_us;

@@ -242,7 +242,8 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 /* ---- share.c ---- */
 
 /* Returns false if the call must wait: this event loop iteration has used up its time for requests,
- * other requests are waiting, or a cooldown applies. Sets *began_us in either case. After running the call, pass that time to call_end_turn. */
+ * other requests are waiting, or a cooldown applies. Sets *began_us in either case. After running
+ * the call, pass that time to call_end_turn. */
 bool call_try_begin_turn(struct call *call, int64_t *began_us);
 /* Starts a cooldown if the call has run for long. It may have ended. */
 void call_end_turn(struct call *call, int64_t began_us);

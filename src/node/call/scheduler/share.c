@@ -9,9 +9,9 @@
  * Each connection keeps its postponed calls in order, and the connections take turns, one call at a
  * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
  * others. A postponed HTTP request is not authenticated yet, and its host is a poor sign of its
- * user: one application has many hosts, and many users share a proxy. So a connection waits in three
- * queues at once: that of its user or host, of its credential, and of its route. The three orders
- * alternate, and a request overtakes a burst if it differs from it in any of them.
+ * user: one application has many hosts, and many users share a proxy. So a connection waits in
+ * three queues at once: that of its user or host, of its credential, and of its route. The three
+ * orders alternate, and a request overtakes a burst if it differs from it in any of them.
  *
  * After a costly request, similar requests also wait for the end of a cooldown (cooldown.c). */
 #include "base/check.h"
