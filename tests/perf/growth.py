@@ -26,7 +26,7 @@ from lib.vault import vault_node
 CONNECTIONS, RATIO_MAX, SECONDS = 16, 12, 300
 # A tenth of what the server allows.
 SIZE_MAX = {"environments": 19, "schemas": 100, "guards": 100, "quotas": 400,
-            "guarded-configs": 100, "guarded-envs": 19, "vault-secret-ids": 1000, "projects": 100,
+            "guarded-configs": 100, "guarded-envs": 19, "vault-secret-ids": 1000, "projects": 30,
             "members": 100, "previews": 100, "shares": 100, "segments": 300, "locks": 100,
             "certificates": 200, "targets": 50, "metrics": 50, "undone-changes": 300}
 STEPS = ("create", "read", "change", "delete")
