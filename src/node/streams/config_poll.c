@@ -147,7 +147,7 @@ static struct config_poll_result result_of(struct resolved_view_reader *r, bool 
     }
     /* Do not report an unresolved reference as 404, which clients take to mean that there are no
      * configs. */
-    if (r->err == ERR_OK && r->unresolved) {
+    if (r->err == ERR_OK && r->sum.unresolved) {
         result.err = err_http(r->first_failure) == 404 ? ERR_REFERENCE_UNKNOWN : r->first_failure;
         result.detail = r->first_failure_detail;
     }

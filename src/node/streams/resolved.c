@@ -11,15 +11,19 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "node/call/call.h"
-#include "node/streams/resolved_read.h"
+#include "node/streams/resolved_snapshot.h"
 #include "node/streams/secret_rotation.h"
 
 enum {
     /* Time budget per loop iteration for sending updates. It starts after the first subscriber is
      * served. */
     SEND_BUDGET_US = 2000,
-    CACHED_READS = 8,
+    /* The oldest cached reads are evicted beyond this size. */
+    CACHE_BYTES = 64 << 20,
+    READ_BYTES = 8 << 10, /* about what a cached read takes apart from its configs and keys */
+    READ_KEY_BYTES = 96,
     RETRY_MS = 50, /* retry interval for a subscriber whose update has to wait */
     /* How long an update may wait in total, for an external secret provider or for free memory. */
     RETRY_MAX_MS = 10000,
@@ -29,34 +33,6 @@ enum {
     /* If a subscription's first message is larger than this, it is sent only when enough memory is
      * free. Later messages are not checked. */
     SMALL_VIEW = 64 << 10,
-    DIGEST_BYTES = 17, /* 16 hex digits and a NUL */
-};
-
-/* A link in a circular list. An unlinked element points to itself. */
-struct ring {
-    struct ring *next, *prev;
-    void *owner;
-};
-
-/* The names and hashes, but not the values, of the configs from one read. Subscribers that have the
- * same configs share a snapshot. It lives as long as a subscriber or a cached read refers to it. */
-struct snapshot {
-    struct ring link; /* node in the list of up-to-date snapshots (resolved_views.current) */
-    struct ring subscribers;
-    size_t holders;
-    uint64_t digest;
-    struct arena arena;
-    struct delivery_scope scope; /* A copy of the scope's fields `kind`, `text` and `levels`. */
-    struct snapshot_config {
-        struct span name;
-        uint64_t hash;
-    } * configs;
-    size_t n;
-    /* Watchers on the keys that the snapshot depends on. An outdated snapshot has none. */
-    struct watcher **watchers;
-    size_t n_watchers;
-    int64_t expires_ms; /* when the snapshot becomes outdated even without a write; 0 for never */
-    bool unresolved;
 };
 
 /* A subscription or a waiting long poll. A long poll uses only the two list links and
@@ -68,14 +44,16 @@ struct resolved_subscriber {
     struct ring queue;
     struct ring sharing;       /* link in the list snapshot->subscribers */
     struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
+    uint64_t time;             /* the snapshot's clock when the client got it */
     uint64_t waves; /* hash of the set of rollouts whose new values the client was last sent */
     int64_t runs;   /* The revision that the client is using, according to its subscribe message. */
-    char digest[DIGEST_BYTES]; /* from the subscribe message; empty if the client has no configs */
-    uint64_t barrier;          /* the read barrier to pass before the first message; 0 for none */
-    int64_t since_ms;          /* when the client subscribed */
-    int64_t waits_since_ms;    /* when the pending update first had to wait; 0 if it has not */
-    int64_t retry_ms;          /* time of the next attempt to send the update */
-    bool forced;               /* send the next message even if no config has changed */
+    uint64_t digest; /* of the configs that the client had when it subscribed, if has_digest */
+    bool has_digest;
+    uint64_t barrier;       /* the read barrier to pass before the first message; 0 for none */
+    int64_t since_ms;       /* when the client subscribed */
+    int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
+    int64_t retry_ms;       /* time of the next attempt to send the update */
+    bool forced;            /* send the next message even if no config has changed */
     /* True if this subscription must send a progress message, even if no config has changed. It is
      * set when flags are sent on the same stream. The client holds those flags back until it knows
      * that its configs are current up to the same revision, and the progress message tells it
@@ -84,21 +62,30 @@ struct resolved_subscriber {
     bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
 
-/* A read of resolved configs, cached while subscribers are waiting for updates. Subscribers with
- * the same scope, user and rollout values reuse it. */
+/* A read of resolved configs, cached while subscribers are waiting for updates. */
 struct cached_read {
-    struct buf key; /* empty if the slot is free */
+    struct ring link;
+    struct read_key {
+        const struct delivery_scope *scope;
+        struct snapshot *from; /* the snapshot that is reread in part; NULL for a full read */
+        uint64_t time;         /* selects the configs of `from` */
+        uint64_t waves;
+    } key;
+    uint64_t hash; /* in resolved_views.cache */
+    struct span user;
+    struct snapshot_selection selection;
     struct resolved_view_reader read;
-    struct snapshot *snapshot; /* NULL if the read failed */
+    struct snapshot *snapshot; /* NULL if the read failed, or if a full read is needed */
+    uint64_t clocks;           /* the sum of both snapshots' clocks at the time of the read */
 };
 
 struct resolved_views {
     struct node *node;
-    struct watch_hub *hub;
-    struct ring current, due, waiting;
-    struct map by_digest; /* the up-to-date snapshots, indexed by their digest */
-    struct cached_read cache[CACHED_READS];
-    size_t next_slot;
+    struct snapshots snapshots;
+    struct ring due, waiting;
+    struct ring reads; /* the cached reads, oldest first */
+    struct map cache;
+    size_t cached_bytes;
     struct loop_timer retry;
     struct resolved_hash_keys keys;
     uint64_t messages;
@@ -116,91 +103,6 @@ static uint64_t permissions_version(const struct node *n)
     return auth_enabled(n->machine.auth) ? auth_revision(n->machine.auth) + 1 : 0;
 }
 
-static void ring_init(struct ring *r, void *owner)
-{
-    *r = (struct ring){ r, r, owner };
-}
-
-static bool ring_is_alone(const struct ring *r)
-{
-    return r->next == r;
-}
-
-static void ring_remove(struct ring *r)
-{
-    CHECK(r->prev->next == r && r->next->prev == r);
-    r->prev->next = r->next;
-    r->next->prev = r->prev;
-    ring_init(r, r->owner);
-}
-
-static void ring_move_to_end(struct ring *list, struct ring *r)
-{
-    ring_remove(r);
-    *r = (struct ring){ list, list->prev, r->owner };
-    r->prev->next = list->prev = r;
-}
-
-/* ---- snapshots ---- */
-
-static void add_watcher(struct resolved_views *x, struct snapshot *s, struct push_range r)
-{
-    struct watch_spec spec = { .key = r.key, .range_end = r.end, .owner = s };
-    s->watchers[s->n_watchers++] = watch_add(x->hub, &spec, kv_revision(x->node->machine.kv));
-}
-
-static struct snapshot *snapshot_open(struct resolved_views *x,
-                                      const struct resolved_view_reader *r,
-                                      const struct delivery_scope *scope, uint64_t digest)
-{
-    struct push_range ranges[PUSH_RANGES_MAX];
-    struct snapshot *s = mem_zero(&x->node->alloc, sizeof(*s));
-    ring_init(&s->link, s);
-    ring_init(&s->subscribers, NULL);
-    arena_open_small(&s->arena, &x->node->alloc);
-    s->digest = digest;
-    s->unresolved = r->unresolved;
-    s->scope.kind = scope->kind;
-    s->scope.text = arena_copy(&s->arena, scope->text);
-    s->scope.n_levels = scope->n_levels;
-    for (size_t i = 0; i < scope->n_levels; i++)
-        s->scope.levels[i] = arena_copy(&s->arena, scope->levels[i]);
-    s->configs = ARENA_ARRAY(&s->arena, struct snapshot_config, r->configs.n + 1);
-    for (const struct read_config *c = r->configs.items; s->n < r->configs.n; c++)
-        s->configs[s->n++] = (struct snapshot_config){ arena_copy(&s->arena, c->name), c->hash };
-    size_t count = push_list_key_ranges(scope, &x->node->turn, ranges);
-    s->watchers = ARENA_ARRAY(&s->arena, struct watcher *, count + r->keys.n + 2);
-    for (size_t i = 0; i < count; i++)
-        add_watcher(x, s, ranges[i]);
-    for (size_t i = 0; i < r->keys.n; i++)
-        add_watcher(x, s, (struct push_range){ r->keys.items[i], SPAN_NONE });
-    add_watcher(x, s, push_get_environments_range());
-    struct push_range record = push_own_environment_range(scope, &x->node->turn);
-    if (record.key.len)
-        add_watcher(x, s, record);
-    ring_move_to_end(&x->current, &s->link);
-    map_set(&x->by_digest, digest, s);
-    return s;
-}
-
-/* Finds or creates the snapshot (config names and hashes) for the read `r`, and increments its
- * reference count. Reads with the same scope and result share a snapshot. */
-static struct snapshot *snapshot_of(struct resolved_views *x, const struct resolved_view_reader *r,
-                                    const struct delivery_scope *scope)
-{
-    uint64_t digest = hash_bytes(scope->text, r->digest + scope->kind);
-    for (size_t i = 0; i < scope->n_levels; i++)
-        digest = hash_bytes(scope->levels[i], digest);
-    struct snapshot *s = map_get(&x->by_digest, digest);
-    int64_t expires_ms = r->valid_ms ? loop_now_ms(x->node->loop) + r->valid_ms : 0;
-    if (!s)
-        s = snapshot_open(x, r, scope, digest);
-    if (expires_ms && (!s->expires_ms || expires_ms < s->expires_ms))
-        s->expires_ms = expires_ms;
-    s->holders++;
-    return s;
-}
-
 static void mark_due(struct resolved_views *x, struct resolved_subscriber *v)
 {
     if (ring_is_alone(&v->queue) && !v->failed)
@@ -208,105 +110,159 @@ static void mark_due(struct resolved_views *x, struct resolved_subscriber *v)
     node_schedule_immediate_loop_iteration(x->node);
 }
 
-static void snapshot_outdate(struct resolved_views *x, struct snapshot *s)
+static void wake_subscribers(struct snapshot *s)
 {
-    if (!s->n_watchers)
-        return;
-    CHECK(map_get(&x->by_digest, s->digest) == s);
-    while (s->n_watchers)
-        watch_remove(x->hub, s->watchers[--s->n_watchers]);
-    map_remove(&x->by_digest, s->digest);
-    ring_remove(&s->link);
     for (struct ring *r = s->subscribers.next; r != &s->subscribers; r = r->next)
-        mark_due(x, r->owner);
-}
-
-static void snapshot_release(struct resolved_views *x, struct snapshot *s)
-{
-    CHECK(!s || s->holders > 0);
-    if (!s || --s->holders)
-        return;
-    CHECK(ring_is_alone(&s->subscribers));
-    snapshot_outdate(x, s);
-    arena_close(&s->arena);
-    mem_free(&x->node->alloc, s, sizeof(*s));
+        mark_due(views_of(s->all->node), r->owner);
 }
 
 /* ---- cached reads ---- */
 
+static size_t size_of_read(const struct cached_read *c)
+{
+    return READ_BYTES + c->read.sum.bytes + c->read.keys.n * READ_KEY_BYTES +
+           (c->read.configs.n + c->selection.names.n) * sizeof(struct read_config);
+}
+
 static void evict(struct resolved_views *x, struct cached_read *c)
 {
-    if (!c->key.len)
-        return;
-    buf_reset(&c->key);
+    map_remove(&x->cache, c->hash);
+    ring_remove(&c->link);
+    x->cached_bytes -= size_of_read(c);
     resolved_view_reader_close(&c->read);
-    snapshot_release(x, c->snapshot);
-    c->snapshot = NULL;
+    snapshot_selection_close(&c->selection, &x->node->alloc);
+    snapshot_release(c->snapshot);
+    snapshot_release(c->key.from);
+    mem_free(&x->node->alloc, c, sizeof(*c));
 }
 
 static void evict_all(struct resolved_views *x)
 {
-    for (size_t i = 0; i < CACHED_READS; i++)
-        evict(x, &x->cache[i]);
+    while (!ring_is_alone(&x->reads))
+        evict(x, x->reads.next->owner);
 }
 
-/* Returns the cached read for this key, or else a free slot. */
-static struct cached_read *find_slot(struct resolved_views *x, struct span key)
+static uint64_t clocks_of(const struct cached_read *c)
 {
-    struct cached_read *found = NULL;
-    for (struct cached_read *c = x->cache; c < x->cache + CACHED_READS; c++) {
-        if (c->snapshot && !c->snapshot->n_watchers)
-            evict(x, c);
-        if (span_equal(buf_all(&c->key), key))
-            return c;
-        found = c->key.len ? found : c;
-    }
-    if (!found)
-        evict(x, found = &x->cache[x->next_slot++ % CACHED_READS]);
-    return found;
+    return (c->key.from ? c->key.from->clock : 0) + (c->snapshot ? c->snapshot->clock : 0);
 }
 
+/* Returns a read that is still valid, by `user` unless that is NULL. */
+static struct cached_read *find_read(struct resolved_views *x, uint64_t hash,
+                                     const struct read_key *key, const struct span *user)
+{
+    struct cached_read *c = map_get(&x->cache, hash);
+    if (!c || (c->clocks == clocks_of(c) && !memcmp(&c->key, key, sizeof(*key)) &&
+               (!user || span_equal(c->user, *user))))
+        return c;
+    evict(x, c);
+    return NULL;
+}
+
+/* What a subscriber's configs depend on, apart from its scope. */
+struct identity {
+    struct span user;
+    struct rollout_view rollouts;
+    uint64_t waves; /* see hash_waves */
+};
+
+/* Reads the configs of `from` that `time` selects, or all configs if `from` is NULL. The first read
+ * is offered to all users. A user that it does not suit gets one of its own. */
 static struct cached_read *read_configs(struct resolved_views *x, struct resolved_subscriber *v,
-                                        struct span user, const struct rollout_view *rollouts)
+                                        const struct identity *who, struct snapshot *from,
+                                        uint64_t time)
 {
-    const struct delivery_scope *scope = v->subscription->view->scope;
-    struct buf key;
-    buf_open(&key, &x->node->alloc);
-    buf_u64(&key, (uintptr_t)scope);
-    buf_u64(&key, rollouts->in);
-    buf_span(&key, user);
-    struct cached_read *c = find_slot(x, buf_all(&key));
-    if (!c->key.len) {
-        int64_t waited_ms = v->waits_since_ms ? loop_now_ms(x->node->loop) - v->waits_since_ms : 0;
-        buf_span(&c->key, buf_all(&key));
-        struct resolved_query query = { .call = v->subscription->stream->call,
-                                        .scope = scope,
-                                        .rollouts = rollouts,
-                                        .waited_ms = waited_ms };
-        resolved_view_reader_open(&c->read, &query, &x->keys);
-        c->snapshot = c->read.err == ERR_OK ? snapshot_of(x, &c->read, scope) : NULL;
-    }
-    buf_close(&key);
+    struct call *call = v->subscription->stream->call;
+    struct read_key key = { v->subscription->view->scope, from, time, who->waves };
+    uint64_t hash = hash_bytes(span_of(&key, sizeof(key)), x->keys.seed);
+    struct cached_read *c = find_read(x, hash, &key, NULL);
+    if (c && !span_equal(c->user, who->user) && !resolved_view_reader_suits(&c->read, call))
+        c = find_read(x, hash = hash_bytes(who->user, hash), &key, &who->user);
+    if (c)
+        return c;
+    c = mem_alloc(&x->node->alloc, sizeof(*c));
+    *c = (struct cached_read){ .key = key, .hash = hash };
+    if (snapshot_hold(from))
+        snapshot_select(from, time, &c->selection);
+    int64_t waited_ms = v->waits_since_ms ? loop_now_ms(x->node->loop) - v->waits_since_ms : 0;
+    struct resolved_query query = { .call = call,
+                                    .scope = key.scope,
+                                    .rollouts = &who->rollouts,
+                                    .is_partial = from != NULL,
+                                    .names = c->selection.names.items,
+                                    .n_names = c->selection.names.n,
+                                    .waited_ms = waited_ms };
+    resolved_view_reader_open(&c->read, &query, &x->keys);
+    c->user = arena_copy(&c->read.arena, who->user);
+    if (c->read.err == ERR_OK)
+        c->snapshot = from ? snapshot_advance(from, &c->selection, &c->read)
+                           : snapshot_of(&x->snapshots, &c->read, key.scope, false);
+    c->clocks = clocks_of(c);
+    x->cached_bytes += size_of_read(c);
+    while (x->cached_bytes > CACHE_BYTES && !ring_is_alone(&x->reads))
+        evict(x, x->reads.next->owner);
+    ring_init(&c->link, c);
+    ring_move_to_end(&x->reads, &c->link);
+    map_set(&x->cache, hash, c);
     return c;
+}
+
+static uint64_t hash_reader(const struct resolved_views *x, const struct identity *who)
+{
+    return hash_bytes(who->user, who->waves + x->keys.seed);
+}
+
+/* Confirms the digest of a client that has reconnected, by reading as little as possible. Returns
+ * NULL if that takes a full read. */
+static struct cached_read *read_for_digest(struct resolved_views *x, struct resolved_subscriber *v,
+                                           const struct identity *who)
+{
+    struct snapshot *s = snapshot_find(&x->snapshots, v->subscription->view->scope, v->digest);
+    if (!s || !map_get(&s->readers, who->waves))
+        return NULL;
+    snapshot_follow_context(snapshot_hold(s));
+    bool known = map_get(&s->readers, hash_reader(x, who));
+    struct cached_read *c = read_configs(x, v, who, s, known ? s->clock : SNAPSHOT_REFERENCES);
+    snapshot_release(s);
+    return c->snapshot && c->snapshot->sum.digest == v->digest ? c : NULL;
+}
+
+static struct cached_read *read_update(struct resolved_views *x, struct resolved_subscriber *v,
+                                       const struct identity *who)
+{
+    struct cached_read *c = NULL;
+    if (v->snapshot && snapshot_is_current(v->snapshot)) {
+        snapshot_follow_context(v->snapshot);
+        ring_remove(&v->queue); /* That may have made it due again. */
+        c = read_configs(x, v, who, v->snapshot, v->time);
+    } else if (!v->snapshot && v->has_digest) {
+        c = read_for_digest(x, v, who);
+    }
+    return c && (c->snapshot || c->read.err != ERR_OK) ? c : read_configs(x, v, who, NULL, 0);
 }
 
 /* ---- sending ---- */
 
 /* Encodes the configs that differ from those last sent to the subscriber, and lists their indexes
  * in `sent`. */
-static size_t encode_difference(const struct resolved_subscriber *v,
-                                const struct resolved_view_reader *r, struct buf *out, size_t *sent)
+static size_t encode_difference(const struct resolved_subscriber *v, const struct cached_read *c,
+                                struct buf *out, size_t *sent)
 {
-    size_t n_old = v->snapshot ? v->snapshot->n : 0, n_sent = 0;
-    for (size_t i = 0, k = 0; i < r->configs.n || k < n_old;) {
+    const struct resolved_view_reader *r = &c->read;
+    struct snapshot_selection all = { 0 };
+    if (v->snapshot && !c->key.from)
+        snapshot_select(v->snapshot, SNAPSHOT_ALL, &all);
+    const struct snapshot_selection *had = c->key.from ? &c->selection : &all;
+    size_t n_sent = 0;
+    for (size_t i = 0, k = 0; i < r->configs.n || k < had->configs.n;) {
         const struct read_config *now = i < r->configs.n ? &r->configs.items[i] : NULL;
-        const struct snapshot_config *old = k < n_old ? &v->snapshot->configs[k] : NULL;
-        int order = !now ? 1 : !old ? -1 : span_compare(now->name, old->name);
-        bool same = order == 0 && now->hash == old->hash;
+        const struct snapshot_config *old = k < had->configs.n ? had->configs.items[k] : NULL;
+        int order = !now ? 1 : !old ? -1 : span_compare(now->name, old->name.text);
+        bool same = order >= 0 && snapshot_config_had(old, v->time, order ? 0 : now->hash);
         if (!same && out->len)
             buf_u8(out, ',');
-        if (order > 0) {
-            push_encode_deleted_config(old->name, v->subscription->view->scope->environment, out);
+        if (!same && order > 0) {
+            push_encode_deleted_config(old->name.text, c->key.scope->environment, out);
         } else if (!same) {
             buf_span(out, now->json);
             sent[n_sent++] = i;
@@ -314,6 +270,7 @@ static size_t encode_difference(const struct resolved_subscriber *v,
         i += order <= 0;
         k += order >= 0;
     }
+    snapshot_selection_close(&all, r->arena.alloc);
     return n_sent;
 }
 
@@ -338,14 +295,14 @@ static void send_owed_progress(struct resolved_subscriber *v)
 }
 
 static void send_view(struct resolved_subscriber *v, struct buf *configs, bool full,
-                      const char *digest)
+                      uint64_t digest)
 {
     struct subscription *u = v->subscription;
     struct node *n = u->stream->call->node;
     struct buf *b = subscription_begin_message(u, PUSH_VIEW);
     u->seen = kv_revision(n->machine.kv);
-    buf_format(b, "\"revision\":%lld,\"full\":%s,\"digest\":\"%s\",\"configs\":[",
-               (long long)u->seen, full ? "true" : "false", digest);
+    buf_format(b, "\"revision\":%lld,\"full\":%s,\"digest\":\"%016llx\",\"configs\":[",
+               (long long)u->seen, full ? "true" : "false", (unsigned long long)digest);
     buf_text(configs, "]}");
     push_send_message(u->stream, PUSH_VIEW, 0, buf_all(b), buf_all(configs));
     send_progress_of_flags(u->stream, u->seen);
@@ -397,9 +354,9 @@ static enum err send_difference(struct resolved_views *x, struct resolved_subscr
     struct buf *configs = &n->state.streams->subscriptions->tail;
     size_t size = (c->read.configs.n + 1) * sizeof(size_t), *sent = mem_alloc(&n->alloc, size);
     buf_shrink(configs, KEEP_BYTES);
-    const char *digest = arena_format(&n->turn, "%016llx", (unsigned long long)c->read.content);
-    bool resumes = !v->snapshot && strcmp(v->digest, digest) == 0;
-    size_t n_sent = resumes ? 0 : encode_difference(v, &c->read, configs, sent);
+    uint64_t digest = c->snapshot->sum.digest;
+    bool resumes = !v->snapshot && v->has_digest && v->digest == digest;
+    size_t n_sent = resumes ? 0 : encode_difference(v, c, configs, sent);
     bool fits = configs->len <= SMALL_VIEW || v->snapshot || admit_has_space_for_new_stream(n);
     enum err e = fits ? ERR_OK : ERR_ANSWERS_FULL;
     x->messages++;
@@ -420,12 +377,15 @@ static enum err send_difference(struct resolved_views *x, struct resolved_subscr
 }
 
 static void adopt_snapshot(struct resolved_views *x, struct resolved_subscriber *v,
-                           struct snapshot *s)
+                           const struct identity *who, struct snapshot *s)
 {
-    CHECK(s->holders > 0);
-    s->holders++;
+    CHECK(s->holders > 0 && s->settled == s->clock);
+    snapshot_hold(s);
+    map_set(&s->readers, who->waves, s);
+    map_set(&s->readers, hash_reader(x, who), s);
+    v->time = s->clock;
     ring_move_to_end(&s->subscribers, &v->sharing);
-    snapshot_release(x, v->snapshot);
+    snapshot_release(v->snapshot);
     v->snapshot = s;
     v->waits_since_ms = v->retry_ms = 0;
     send_owed_progress(v);
@@ -443,7 +403,7 @@ static void fail(struct resolved_views *x, struct resolved_subscriber *v, enum e
         delivery_due(u->known, kv_revision(x->node->machine.kv));
     push_send_error(u->stream, PUSH_ERROR, &u->id, e, detail);
     ring_remove(&v->sharing);
-    snapshot_release(x, v->snapshot);
+    snapshot_release(v->snapshot);
     v->snapshot = NULL;
     v->failed = true;
 }
@@ -481,10 +441,11 @@ static bool is_confirmed(const struct node *n, const struct resolved_subscriber 
  * - The message contains secrets and authentication is enabled, so this member must not miss a
  *   revocation. */
 static bool needs_quorum(const struct node *n, const struct resolved_subscriber *v,
-                         const struct resolved_view_reader *r)
+                         const struct cached_read *c)
 {
-    return !is_confirmed(n, v) && (v->runs > kv_revision(n->machine.kv) ||
-                                   (r->secrets.n && auth_enabled(n->machine.auth)));
+    bool has_secrets = c->read.secrets.n || (c->snapshot && c->snapshot->sum.secrets);
+    return !is_confirmed(n, v) &&
+           (v->runs > kv_revision(n->machine.kv) || (has_secrets && auth_enabled(n->machine.auth)));
 }
 
 /* A client that already runs is served, because its environment may have been deleted under it. */
@@ -499,29 +460,28 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
 {
     struct node *n = x->node;
     struct subscription *u = v->subscription;
-    struct span user;
-    /* A snapshot loses its watchers when it becomes outdated. This one still has them, so the
-     * subscriber's configs are unchanged. */
-    if (v->snapshot && v->snapshot->n_watchers && !v->forced) {
+    struct identity who;
+    if (v->snapshot && v->time == v->snapshot->clock && !v->forced) {
         send_owed_progress(v);
         return;
     }
-    enum err e = authorize(u, &user);
+    enum err e = authorize(u, &who.user);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
         subscription_send_denial(u->stream, u->id, e, u->view->scope);
         subscription_drop(u);
         return;
     }
-    struct rollout_view rollouts =
+    who.rollouts =
         rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
                                  n->machine.kv, kv_revision(n->machine.kv), u->stream->labels);
-    struct cached_read *c = read_configs(x, v, user, &rollouts);
+    who.waves = hash_waves(&who.rollouts);
+    struct cached_read *c = read_update(x, v, &who);
     if (c->read.err == ERR_AUDIT_FAILING)
         (void)resolved_view_audit_all_secrets(&c->read, u->stream->call);
     /* Clients do not retry an unknown environment, so a member that may lag must not report one. */
     bool unknown = starts_in_unknown_environment(n, v);
-    if (needs_quorum(n, v, &c->read) || (unknown && !is_confirmed(n, v)))
+    if (needs_quorum(n, v, c) || (unknown && !is_confirmed(n, v)))
         fail(x, v, ERR_NO_LEADER, NULL);
     else if (unknown)
         fail(x, v, ERR_UNKNOWN_ENVIRONMENT,
@@ -530,8 +490,8 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
         retry_or_fail(x, v, c->read.err, c->read.detail);
     else if (c->read.err != ERR_OK)
         fail(x, v, c->read.err, c->read.detail);
-    else if ((e = send_difference(x, v, c, hash_waves(&rollouts))) == ERR_OK)
-        adopt_snapshot(x, v, c->snapshot);
+    else if ((e = send_difference(x, v, c, who.waves)) == ERR_OK)
+        adopt_snapshot(x, v, &who, c->snapshot);
     else
         (e == ERR_ANSWERS_FULL ? retry_or_fail : fail)(x, v, e, NULL);
 }
@@ -577,10 +537,13 @@ bool resolved_views_send_updates_step(struct node *n)
             loop_spend(n->loop, SEND_BUDGET_US);
     }
     bool more = !ring_is_alone(&x->due);
-    for (struct cached_read *c = x->cache; c < x->cache + CACHED_READS; c++)
+    for (struct ring *r = x->reads.next, *next; r != &x->reads; r = next) {
+        struct cached_read *c = r->owner;
+        next = r->next;
         /* Always evict a failed read, because it has no watchers that would invalidate it. */
         if (!more || !c->snapshot)
             evict(x, c);
+    }
     if (!ring_is_alone(&x->waiting))
         loop_timer_set(n->loop, &x->retry, loop_now_ms(n->loop) + RETRY_MS);
     return more;
@@ -588,60 +551,29 @@ bool resolved_views_send_updates_step(struct node *n)
 
 /* ---- events ---- */
 
-/* True if a rollout in `set` changes a key that the snapshot's configs depend on.
- *
- * If the snapshot has an unresolved reference, we do not know all the keys that it depends on. So
- * we assume that every rollout affects it. Rollouts make the same assumption, and wait for the
- * clients of such a snapshot. */
-static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
-{
-    bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
-    for (size_t i = 0; i < s->n_watchers && set->n && !is; i++) {
-        struct span key, end;
-        watch_range(s->watchers[i], &key, &end);
-        is = rollout_find_active_by_changed_key(set, key) != NULL;
-    }
-    return is;
-}
-
-static void outdate_all(struct resolved_views *x)
-{
-    while (!ring_is_alone(&x->current))
-        snapshot_outdate(x, x->current.next->owner);
-}
-
 void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_change *changes,
                                              size_t count)
 {
     struct resolved_views *x = views_of(n);
-    struct watch_batch *batches;
-    size_t total;
     if (!x->n_subscribers && !x->n_requests)
         return;
-    for (size_t i = 0; i < count && auth_enabled(n->machine.auth); i++)
-        if (secret_key_affects_denies(kv_key(changes[i].now)))
-            outdate_all(x);
-    watch_match_changes(x->hub, changes, count, &n->apply, &batches, &total);
-    /* Collect the affected snapshots first, because marking a snapshot as outdated frees all its
-     * watchers. */
-    struct snapshot **changed = ARENA_ARRAY(&n->apply, struct snapshot *, total + 1);
-    for (size_t i = 0; i < total; i++)
-        changed[i] = batches[i].watcher->owner;
-    for (size_t i = 0; i < total; i++)
-        snapshot_outdate(x, changed[i]);
+    bool denies = false;
+    for (size_t i = 0; i < count && auth_enabled(n->machine.auth) && !denies; i++)
+        denies = secret_key_affects_denies(kv_key(changes[i].now));
+    if (denies)
+        snapshots_on_permissions_changed(&x->snapshots);
+    snapshots_on_changes(&x->snapshots, changes, count);
     const struct rollout_set *before = rollout_index_previous(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;
-    /* The active rollouts have changed, so invalidate the snapshots that they affect. No snapshot
-     * may be freed while the loop walks the list. So empty the read cache first: every snapshot
-     * that remains is held by a subscriber, which keeps it alive. */
-    evict_all(x);
-    for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
-        next = r->next;
-        if (is_in_rollout(r->owner, after) || is_in_rollout(r->owner, before))
-            snapshot_outdate(x, r->owner);
-    }
+    snapshots_on_rollouts(&x->snapshots, before);
+    snapshots_on_rollouts(&x->snapshots, after);
+}
+
+void resolved_views_on_state_replaced(struct node *n)
+{
+    snapshots_expire(&views_of(n)->snapshots, true);
 }
 
 void resolved_views_on_permissions_changed(struct node *n)
@@ -652,7 +584,7 @@ void resolved_views_on_permissions_changed(struct node *n)
     if (x->permissions == permissions_version(n))
         return;
     x->permissions = permissions_version(n);
-    outdate_all(x);
+    snapshots_on_permissions_changed(&x->snapshots);
 }
 
 /* Called when this member has no leader, and so may be missing config changes that a majority
@@ -679,12 +611,7 @@ void resolved_views_tick(struct node *n)
     struct resolved_views *x = views_of(n);
     if (cluster_is_leaderless(n))
         fail_leaderless(x);
-    for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
-        struct snapshot *s = r->owner;
-        next = r->next;
-        if ((s->expires_ms && s->expires_ms <= loop_now_ms(n->loop)) || replica_is_stalled(n))
-            snapshot_outdate(x, s);
-    }
+    snapshots_expire(&x->snapshots, replica_is_stalled(n));
 }
 
 void subscription_force_message(struct subscription *subscription)
@@ -730,7 +657,7 @@ struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *
     if (!x->n_subscribers && !x->n_requests)
         x->permissions = permissions_version(x->node);
     v->request = request;
-    v->snapshot = snapshot_of(x, read, scope);
+    v->snapshot = snapshot_of(&x->snapshots, read, scope, true);
     ring_init(&v->queue, v);
     ring_init(&v->sharing, v);
     ring_move_to_end(&v->snapshot->subscribers, &v->sharing);
@@ -742,7 +669,7 @@ static void free_subscriber(struct resolved_views *x, struct resolved_subscriber
 {
     ring_remove(&v->queue);
     ring_remove(&v->sharing);
-    snapshot_release(x, v->snapshot);
+    snapshot_release(v->snapshot);
     mem_free(&x->node->alloc, v, sizeof(*v));
 }
 
@@ -767,8 +694,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
     struct resolved_subscriber *v = subscription->resolved = mem_zero(&n->alloc, sizeof(*v));
     v->subscription = subscription;
     v->runs = m->runs;
-    if (m->digest.len == DIGEST_BYTES - 1)
-        memcpy(v->digest, m->digest.data, m->digest.len);
+    v->has_digest = hex_parse_u64(m->digest, &v->digest);
     v->since_ms = loop_now_ms(n->loop);
     v->barrier = replica_members(n)->alone ? 0 : read_barrier_begin(n);
     ring_init(&v->queue, v);
@@ -811,26 +737,22 @@ void resolved_views_open(struct node *n)
     struct resolved_views *x = mem_zero(&n->alloc, sizeof(*x));
     n->state.streams->subscriptions->resolved = x;
     x->node = n;
-    x->hub = watch_open(&n->alloc);
+    snapshots_open(&x->snapshots, n, wake_subscribers);
     x->keys = (struct resolved_hash_keys){ loop_random(), { loop_random(), loop_random() } };
     x->retry = (struct loop_timer){ .callback = on_retry, .context = n };
-    ring_init(&x->current, NULL);
+    ring_init(&x->reads, NULL);
     ring_init(&x->due, NULL);
     ring_init(&x->waiting, NULL);
-    map_open(&x->by_digest, &n->alloc);
-    for (size_t i = 0; i < CACHED_READS; i++)
-        buf_open(&x->cache[i].key, &n->alloc);
+    map_open(&x->cache, &n->alloc);
 }
 
 void resolved_views_close(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    CHECK(!x->n_subscribers && !x->n_requests && ring_is_alone(&x->current));
+    CHECK(!x->n_subscribers && !x->n_requests && ring_is_alone(&x->reads));
     CHECK(ring_is_alone(&x->due) && ring_is_alone(&x->waiting));
-    for (size_t i = 0; i < CACHED_READS; i++)
-        buf_close(&x->cache[i].key);
     loop_timer_clear(n->loop, &x->retry);
-    map_close(&x->by_digest);
-    watch_close(x->hub);
+    map_close(&x->cache);
+    snapshots_close(&x->snapshots);
     mem_free(&n->alloc, x, sizeof(*x));
 }

@@ -2,7 +2,7 @@
  * references replaced by values.
  *
  * Reading a subscriber's configs records every key that was used. A write to one of those keys
- * schedules an update. The configs are then read again in a later event loop iteration, and those
+ * schedules an update. The configs that used it are read again in a later loop iteration, and those
  * whose hash has changed are sent. History is never replayed, so a slow client gets only the newest
  * state once its send queue has space. */
 #pragma once
@@ -26,6 +26,7 @@ const struct resolved_hash_keys *resolved_views_get_hash_seeds(const struct node
 void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_change *changes,
                                              size_t count);
 void resolved_views_on_permissions_changed(struct node *n);
+void resolved_views_on_state_replaced(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */
 void subscription_force_message(struct subscription *subscription);

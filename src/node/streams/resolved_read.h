@@ -12,6 +12,14 @@ struct used_secret {
     uint64_t audited;
 };
 
+/* Figures of one config, or their sums for several, so that a change can update them. */
+struct resolved_sum {
+    uint64_t digest;   /* for clients: equal on all members, and includes the secrets' versions */
+    uint64_t identity; /* hash of the digest, the config's hash and the keys that it looked up */
+    uint32_t configs, bytes, work, secrets, unresolved;
+};
+void resolved_sum_add(struct resolved_sum *sum, const struct resolved_sum *part, int sign);
+
 struct read_config {
     struct span name;
     struct span json, value; /* only one of the two is set, depending on wants_values */
@@ -20,6 +28,9 @@ struct read_config {
     /* The index in resolved_view_reader.secrets just past this config's last secret. Its first
      * secret is at the previous config's `secrets_end`. */
     size_t secrets_end;
+    size_t first_key,
+        n_keys; /* its part of resolved_view_reader.keys, unless wants_values is set */
+    struct resolved_sum sum;
 };
 
 struct resolved_view_reader {
@@ -27,21 +38,24 @@ struct resolved_view_reader {
     enum err err;
     const char *detail;
     bool pending;           /* the read failed because an external provider has not answered yet */
-    bool unresolved;        /* some config has a reference that cannot be resolved */
+    bool denied;            /* the user may not read some config that a reference leads to */
     enum err first_failure; /* the error of the first config that cannot be resolved */
     const char *first_failure_detail;
     VEC(struct read_config) configs; /* sorted by name */
     VEC(struct used_secret *) secrets;
     VEC(struct span) keys; /* the store keys that were read to resolve references */
     int64_t valid_ms; /* how long the result stays valid if nothing is written; 0 for no limit */
-    uint64_t digest;  /* hash of `configs` and `keys` */
-    uint64_t content; /* the sum of the configs' digests, which include their secrets' versions */
+    VEC(struct span) permitted; /* the keys on which the user's read permission was needed */
+    struct resolved_sum sum;
 };
 
 struct resolved_query {
     struct call *call; /* the call whose permissions apply */
     const struct delivery_scope *scope;
     const struct rollout_view *rollouts;
+    bool is_partial; /* read only the configs with these sorted names */
+    const struct span *names;
+    size_t n_names;
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
     bool wants_values;    /* return plain values instead of JSON list items */
     bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
@@ -62,6 +76,8 @@ struct resolved_hash_keys {
 void resolved_view_reader_open(struct resolved_view_reader *r, const struct resolved_query *query,
                                const struct resolved_hash_keys *keys);
 void resolved_view_reader_close(struct resolved_view_reader *r);
+/* True if the caller, who is another user, is sure to get the same result. */
+bool resolved_view_reader_suits(const struct resolved_view_reader *r, struct call *call);
 /* Writes an audit record for each secret that config `config_index` uses. A secret is recorded only
  * once per `message_id`. After an error, the config must not be sent. */
 enum err resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,

@@ -913,6 +913,7 @@ void subscription_notify_progress(struct node *n)
 void subscription_on_state_replaced(struct node *n)
 {
     watch_on_store_replaced(n->state.streams->subscriptions->hub);
+    resolved_views_on_state_replaced(n);
 }
 
 void subscription_reauthorize(struct node *n)

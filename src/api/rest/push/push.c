@@ -567,8 +567,7 @@ static enum keys_prefix_id keys_of(const struct delivery_scope *s)
     return s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG;
 }
 
-/* Whether the scope looks at this key of the store, and under which name. */
-static bool looks_at(const struct delivery_scope *s, struct span key, struct span *name)
+bool push_scope_has_key(const struct delivery_scope *s, struct span key, struct span *name)
 {
     struct span environment;
     if (s->kind == DELIVERY_DRAFTS || !span_starts(key, keys_prefix(keys_of(s))))
@@ -582,19 +581,20 @@ bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct r
     struct span name;
     for (size_t i = 0; i < set->n; i++)
         for (size_t k = 0; k < set->items[i]->plan.n_changes; k++)
-            if (looks_at(s, set->items[i]->plan.changes[k].key, &name))
+            if (push_scope_has_key(s, set->items[i]->plan.changes[k].key, &name))
                 return true;
     for (size_t i = 0; i < set->n_overrides; i++)
-        if (looks_at(s, set->overrides[i], &name))
+        if (push_scope_has_key(s, set->overrides[i], &name))
             return true;
     return false;
 }
 
-static const struct kv_version *served(struct push_encoder *x, const struct rollout_view *view,
-                                       struct span name, size_t *level)
+const struct kv_version *push_find_served_version(const struct delivery_scope *s,
+                                                  const struct rollout_view *view, struct span name,
+                                                  struct arena *arena, size_t *level)
 {
-    for (*level = 0; *level < x->scope->n_levels; ++*level) {
-        struct span key = join(x->arena, keys_of(x->scope), x->scope->levels[*level], "/", name);
+    for (*level = 0; *level < s->n_levels; ++*level) {
+        struct span key = join(arena, keys_of(s), s->levels[*level], "/", name);
         const struct kv_version *v =
             rollout_select_key_version_for_client(view, key, kv_get(view->kv, key, view->revision));
         if (v)
@@ -610,14 +610,15 @@ static void step_key(struct push_encoder *x, const struct rollout_update_input *
     const struct rollout_view *after = &step->after;
     struct span *name = ARENA_NEW(x->arena, struct span);
     size_t level;
-    if (!looks_at(s, key, name))
+    if (!push_scope_has_key(s, key, name))
         return;
     const struct span *seen = map_get(&x->seen, hash_bytes(*name, 0));
     if (seen && span_equal(*seen, *name))
         return;
     map_set(&x->seen, hash_bytes(*name, 0), name);
-    const struct kv_version *old = served(x, &step->before, *name, &level);
-    const struct kv_version *v = served(x, after, *name, &level);
+    const struct kv_version *old =
+        push_find_served_version(s, &step->before, *name, x->arena, &level);
+    const struct kv_version *v = push_find_served_version(s, after, *name, x->arena, &level);
     if (v == old && !step->anew)
         return;
     x->any = true;

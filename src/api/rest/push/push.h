@@ -109,6 +109,13 @@ struct push_range push_get_environments_range(void);
  * an environment can be removed, and added again with another parent. */
 struct push_range push_own_environment_range(const struct delivery_scope *s, struct arena *arena);
 bool push_is_environment_key(struct span key);
+/* True if this key of the store is in the scope. Sets *name to the config's or the flag's name. */
+bool push_scope_has_key(const struct delivery_scope *s, struct span key, struct span *name);
+/* Returns the version of a name that a client of the scope gets, or NULL. Sets *level to the index
+ * of the environment that has it. */
+const struct kv_version *push_find_served_version(const struct delivery_scope *s,
+                                                  const struct rollout_view *view, struct span name,
+                                                  struct arena *arena, size_t *level);
 
 /* Appends the body of a "changes" message for the changes of one revision. Returns false if none of
  * them affects the subscription. The body can be shared; push_begin_message writes the start of
@@ -150,6 +157,7 @@ enum {
      * plus a cost for each reference; see resolve_reset_limits. */
     PUSH_VIEW_WORK_MAX = 32 << 20,
 };
+bool push_view_is_too_large(size_t configs, size_t bytes, size_t work);
 
 /* One config of a subscription, with its references resolved. The spans are valid only during
  * on_config. */
@@ -161,6 +169,7 @@ struct push_view_config {
     uint64_t digest;
     /* A hash of the unresolved text of this config and of the configs that it refers to. */
     uint64_t template_hash;
+    size_t bytes, work; /* what the config counts toward the limits */
     enum err err;       /* the error from resolving the config's references, or ERR_OK */
     const char *detail; /* the message for `err`, which names the config */
 };
@@ -172,6 +181,11 @@ struct push_view_reader {
     const struct rollout_view *rollouts;
     const struct delivery_scope *scope;
     uint64_t seed;
+    /* If is_partial is set, only the configs with these sorted names are read. */
+    bool is_partial;
+    const struct span *names;
+    size_t n_names;
+    bool wants_values; /* leave out the JSON, and give the hash as the digest */
     /* Reads one environment's configs, as kv_range does. It may leave out the keys that the
      * subscriber is not allowed to read. */
     enum err (*read_range)(void *context, const struct kv_range *range, struct arena *arena,

@@ -30,6 +30,31 @@ static struct kv_range_result list_configs(const struct push_view_reader *reader
     return merged;
 }
 
+static struct kv_range_result find_configs(const struct push_view_reader *reader,
+                                           struct arena *arena)
+{
+    const struct kv_version **items =
+        ARENA_ARRAY(arena, const struct kv_version *, reader->n_names + 1);
+    struct arena scratch;
+    size_t n = 0;
+    arena_open_small(&scratch, arena->alloc);
+    for (size_t i = 0; i < reader->n_names; i++) {
+        size_t level;
+        items[n] = push_find_served_version(reader->scope, reader->rollouts, reader->names[i],
+                                            &scratch, &level);
+        n += items[n] != NULL;
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    return (struct kv_range_result){ .items = items, .n = n };
+}
+
+bool push_view_is_too_large(size_t configs, size_t bytes, size_t work)
+{
+    return configs > PUSH_VIEW_CONFIGS_MAX || bytes > PUSH_VIEW_BYTES_MAX ||
+           work > PUSH_VIEW_WORK_MAX;
+}
+
 /* Hashes a config to detect changes. Leaves out fields that a compaction can change, such as the
  * creation time. */
 static uint64_t hash_item(const struct config_item *item, uint64_t seed)
@@ -58,11 +83,12 @@ static bool is_local_failure(enum err e)
 }
 
 static enum err visit_config(const struct push_view_reader *reader, struct resolve_context *r,
-                             const struct kv_version *v, struct span name, struct buf *json)
+                             const struct kv_version *v, struct buf *json,
+                             struct push_view_config *config)
 {
     struct config_item item;
     struct jsonw w;
-    config_item_load(reader->kv, reader->rollouts, v, reader->scope->environment, &item);
+    config_item_load_value(reader->rollouts, v, reader->scope->environment, &item);
     /* Omit the rollout's ID if this client still gets the old value. Such a client is not notified
      * when the rollout changes, so the ID that it holds would become stale. */
     if (!item.mark.staged)
@@ -70,20 +96,25 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
     enum err e = config_item_resolve_references(r, &item);
     if (is_local_failure(e))
         return e;
-    buf_reset(json);
-    jsonw_open(&w, json);
-    config_item_write_json(&w, &item);
-    struct push_view_config config = { .name = name,
-                                       .json = buf_all(json),
-                                       .hash = hash_item(&item, reader->seed),
-                                       .digest = digest_item(&item),
-                                       .value = item.value,
-                                       .type = item.type,
-                                       .template_hash = r->template_hash,
-                                       .err = e };
+    config->hash = config->digest = hash_item(&item, reader->seed);
+    config->value = item.value;
+    config->type = item.type;
+    config->template_hash = r->template_hash;
+    config->bytes = config->name.len + item.value.len;
+    config->work = resolve_reset_limits(r);
+    config->err = e;
+    if (!reader->wants_values) {
+        config_item_load_author_and_change_log(reader->kv, &item);
+        buf_reset(json);
+        jsonw_open(&w, json);
+        config_item_write_json(&w, &item);
+        config->json = buf_all(json);
+        config->bytes = json->len;
+        config->digest = digest_item(&item);
+    }
     if (e != ERR_OK)
-        config.detail = resolve_error_message(r, item.mark.key, item.environment, r->arena);
-    reader->on_config(reader->callbacks->context, &config);
+        config->detail = resolve_error_message(r, item.mark.key, item.environment, r->arena);
+    reader->on_config(reader->callbacks->context, config);
     return ERR_OK;
 }
 
@@ -93,7 +124,8 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
     struct arena scratch;
     struct buf json;
     size_t bytes = 0, work = 0;
-    struct kv_range_result found = list_configs(reader, arena);
+    struct kv_range_result found =
+        (reader->is_partial ? find_configs : list_configs)(reader, arena);
     struct resolve_context r = { .world = reader->callbacks,
                                  .kv = reader->kv,
                                  .arena = &scratch,
@@ -112,12 +144,13 @@ enum err push_visit_configs_in_scope(const struct push_view_reader *reader, stru
         config_split_key(key, &environment, &name);
         if (!reader->is_listed(reader->callbacks->context, name))
             continue;
-        e = visit_config(reader, &r, v, name, &json);
-        bytes += json.len;
-        work += resolve_reset_limits(&r);
+        struct push_view_config config = { .name = name };
+        e = visit_config(reader, &r, v, &json, &config);
+        bytes += config.bytes;
+        work += config.work;
         if (e != ERR_OK)
             *detail = resolve_error_message(&r, key, reader->scope->environment, arena);
-        else if (bytes > PUSH_VIEW_BYTES_MAX || work > PUSH_VIEW_WORK_MAX)
+        else if (push_view_is_too_large(0, bytes, work))
             e = ERR_VIEW_TOO_LARGE;
     }
     buf_close(&json);
