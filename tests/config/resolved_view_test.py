@@ -242,6 +242,10 @@ class ViewTest(Case):
         self.assertEqual([c["value"] for c in view["configs"]], ["second"])
         for sent, full in (digest, True), ("other", True), (view["digest"], False):
             self.assertEqual(resume(sent)[1]["full"], full)
+        late = Subscriber(self, "%s&runs=%d&digest=%s" % (self.prefix, s.revision, view["digest"]),
+                          "app; instance=1")
+        self.assertFalse(late.next("view")["full"])
+        self.assertEqual(self.states(), [("behind", True)])
         for query in "digest=a", "resolve=true&digest=" + "a" * 65:
             self.assertEqual(curl(self.node.url + "/v1/subscribe?key=a&" + query).status, 400)
 

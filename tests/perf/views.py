@@ -11,7 +11,6 @@ import contextlib
 import http.client
 import itertools
 import json
-import re
 import statistics
 import tempfile
 from collections.abc import Callable
@@ -22,7 +21,7 @@ from lib.node import make_certificate
 from lib.projects import enable_auth
 from lib.seal import sealed_node
 
-SMALL, KEYS, OTHER_PROJECTS, RECONNECTS, ROUNDS, CHANGES_PER_TXN = 50, 20, 200, 20, 5, 100
+SMALL, KEYS, OTHER_PROJECTS, RECONNECTS, ROUNDS, CHANGES_PER_TXN = 50, 20, 200, 10, 5, 100
 NUMBERS = itertools.count()
 
 
@@ -49,18 +48,18 @@ class Server:
 
 
 class Stream:
-    def __init__(self, project: "Project", key: str, digest: str = "") -> None:
+    def __init__(self, project: "Project", key: str, more: str = "") -> None:
         self.connection: http.client.HTTPConnection = project.server.root.connect()
         self.connection.request(
-            "GET", f"/v1/subscribe?resolve=true&prefix={project.name}/" + (
-                digest and "&digest=" + digest),
+            "GET", f"/v1/subscribe?resolve=true&prefix={project.name}/" + more,
             headers={"authorization": "Bearer " + key, "accept": "text/event-stream",
                      "x-confman-client": f"app; instance={next(NUMBERS)}"})
         response = self.connection.getresponse()
         assert response.status == 200, response.read()
         self.response, self.pending, self.bytes = response, bytearray(), 0
-        found = re.search(r'"digest":"(\w+)"', self.view()[:200].decode())
-        self.digest = found[1] if found else ""
+        head = json.loads(self.view()[6:].partition(b',"configs"')[0] + b"}")
+        self.runs = f"&runs={head['revision']}"
+        self.digest = "&digest=" + head["digest"] if "digest" in head else ""
 
     def view(self) -> bytes:
         while True:
@@ -151,20 +150,22 @@ def measure(server: Server, size: int, count: int) -> None:
     for project in small, large:
         project.subscribe(KEYS - 1)
     compare(f"{KEYS} keys", count // 4)
-    for project in small, large:
-        project.roll_out()
-    compare(f"{KEYS} keys, during a rollout", count // 4)
 
     key = large.add_key()
     with contextlib.closing(Stream(large, key)) as first:
         def reconnect(digest: str) -> int:
-            with contextlib.closing(Stream(large, key, digest)) as stream:
+            with contextlib.closing(Stream(large, key, first.runs + digest)) as stream:
                 return stream.bytes
+        # Each reconnect must find out whether it has missed a change of one of its secrets.
+        server.call("PUT", "secrets/prod/db?namespace=other0", dict(data=dict(password="new")))
         whole = server.cost_us(lambda: reconnect(""), RECONNECTS)
         resumed = server.cost_us(lambda: reconnect(first.digest), RECONNECTS)
         row(f"a reconnect to {size:,} unchanged configs, with a handshake: server",
             f"{reconnect(first.digest):,} bytes, {resumed:,.0f} µs; without the digest "
             f"{first.bytes:,} bytes, {whole:,.0f} µs", "no configs")
+    for project in small, large:
+        project.roll_out()
+    compare(f"{KEYS} keys, during a rollout", count // 4)
     for stream in small.streams + large.streams:
         stream.close()
 

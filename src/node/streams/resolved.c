@@ -314,8 +314,8 @@ static void send_view(struct resolved_subscriber *v, struct buf *configs, bool f
 
 /* Records the revision that the client says it is using. A revision ahead of the store is ignored,
  * because it is from before a restore or from another region. Recording it would make the client's
- * later acknowledgements look outdated. */
-static void record_running_revision(struct resolved_subscriber *v)
+ * later acknowledgements look outdated. `s` has the client's configs, or is NULL. */
+static void record_running_revision(struct resolved_subscriber *v, const struct snapshot *s)
 {
     struct subscription *u = v->subscription;
     struct node *n = u->stream->call->node;
@@ -323,6 +323,9 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
+    /* The search for missed secrets would resolve all configs. */
+    if (runs && s && !u->named_secrets.len && !snapshot_may_have_newer_secret(s, runs))
+        runs = 0;
     secret_rotation_send_missed(u, runs, runs);
 }
 
@@ -364,7 +367,7 @@ static enum err send_difference(struct resolved_views *x, struct resolved_subscr
         e = resolved_view_audit_secrets_of_config(&c->read, sent[i], v->subscription->stream->call,
                                                   x->messages);
     if (e == ERR_OK && !v->snapshot)
-        record_running_revision(v);
+        record_running_revision(v, c->snapshot);
     if (e == ERR_OK && (configs->len || v->forced || needs_newer_revision(v, waves))) {
         send_view(v, configs, !v->snapshot && !resumes, digest);
         v->waves = waves;
@@ -398,7 +401,7 @@ static void fail(struct resolved_views *x, struct resolved_subscriber *v, enum e
 {
     struct subscription *u = v->subscription;
     if (!v->snapshot)
-        record_running_revision(v);
+        record_running_revision(v, NULL);
     if (u->known && delivery_wanted_revision(u->known) <= u->seen)
         delivery_due(u->known, kv_revision(x->node->machine.kv));
     push_send_error(u->stream, PUSH_ERROR, &u->id, e, detail);

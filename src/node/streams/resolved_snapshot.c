@@ -361,6 +361,22 @@ struct snapshot *snapshot_advance(struct snapshot *s, const struct snapshot_sele
     return hold_until(s, expiry_of(s->all, r));
 }
 
+bool snapshot_may_have_newer_secret(const struct snapshot *s, int64_t revision)
+{
+    const struct kv *kv = s->all->node->machine.kv;
+    const struct snapshot_name *key;
+    struct tree_path path;
+    bool may = s->sum.unresolved > 0; /* The references behind one that fails are not known. */
+    tree_path_open(&s->keys, &path);
+    while (!may && (key = (struct snapshot_name *)tree_path_next(&path))) {
+        if (!store_key_has_secret_prefix(key->text))
+            continue;
+        const struct kv_version *now = kv_get(kv, key->text, 0);
+        may = now ? now->mod_revision > revision : kv_get(kv, key->text, revision) != NULL;
+    }
+    return may;
+}
+
 /* ---- touching ---- */
 
 static void touch(struct snapshot *s, struct snapshot_config *c)

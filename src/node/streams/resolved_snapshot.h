@@ -96,6 +96,8 @@ struct snapshot *snapshot_advance(struct snapshot *s, const struct snapshot_sele
                                   const struct resolved_view_reader *r);
 /* True if the config is known to have had this hash at that time. */
 bool snapshot_config_had(const struct snapshot_config *c, uint64_t time, uint64_t hash);
+/* False if the configs are sure to use no secret that was written after the revision. */
+bool snapshot_may_have_newer_secret(const struct snapshot *s, int64_t revision);
 
 void snapshots_on_changes(struct snapshots *all, const struct kv_change *changes, size_t count);
 /* Touches the keys of these rollouts. */
