@@ -120,6 +120,19 @@ class Project:
             waves=[dict(percent=50)]))
 
 
+def reconnect_cost(project: Project, has_digest: bool) -> tuple[float, int]:
+    """Returns the microseconds and the bytes."""
+    server, key = project.server, project.add_key()
+    with contextlib.closing(Stream(project, key)) as first:
+        def reconnect() -> int:
+            more = first.runs + first.digest * has_digest
+            with contextlib.closing(Stream(project, key, more)) as stream:
+                return stream.bytes
+        # Each reconnect must find out whether it has missed a change of one of its secrets.
+        server.call("PUT", "secrets/prod/db?namespace=other0", dict(data=dict(password="new")))
+        return server.cost_us(reconnect, RECONNECTS), reconnect()
+
+
 def row(work: str, figure: str, goal: str) -> None:
     print(f"| {work} | {figure} | {goal} |", flush=True)
 
@@ -151,18 +164,11 @@ def measure(server: Server, size: int, count: int) -> None:
         project.subscribe(KEYS - 1)
     compare(f"{KEYS} keys", count // 4)
 
-    key = large.add_key()
-    with contextlib.closing(Stream(large, key)) as first:
-        def reconnect(digest: str) -> int:
-            with contextlib.closing(Stream(large, key, first.runs + digest)) as stream:
-                return stream.bytes
-        # Each reconnect must find out whether it has missed a change of one of its secrets.
-        server.call("PUT", "secrets/prod/db?namespace=other0", dict(data=dict(password="new")))
-        whole = server.cost_us(lambda: reconnect(""), RECONNECTS)
-        resumed = server.cost_us(lambda: reconnect(first.digest), RECONNECTS)
-        row(f"a reconnect to {size:,} unchanged configs, with a handshake: server",
-            f"{reconnect(first.digest):,} bytes, {resumed:,.0f} µs; without the digest "
-            f"{first.bytes:,} bytes, {whole:,.0f} µs", "no configs")
+    few, _ = reconnect_cost(small, True)
+    (many, sent), (whole, all_sent) = reconnect_cost(large, True), reconnect_cost(large, False)
+    row(f"a reconnect to {size:,} unchanged configs, with a handshake: server",
+        f"{sent:,} bytes, {many:,.0f} µs ({many / few:.2f} times as for {SMALL}); without the "
+        f"digest {all_sent:,} bytes, {whole:,.0f} µs", "no configs")
     for project in small, large:
         project.roll_out()
     compare(f"{KEYS} keys, during a rollout", count // 4)
