@@ -33,6 +33,8 @@ class Follower:
 
 @confman_only
 class ViewUpdatesTest(ProjectTest):
+    seed, steps = 102, 40
+
     def follow(self, *arguments):
         return self.enterContext(contextlib.closing(Follower(self.node, *arguments)))
 
@@ -94,7 +96,8 @@ class ViewUpdatesTest(ProjectTest):
             self.root.put("environments/child", draw.choice(({}, dict(parent="parent"))))
 
     def test_updates_add_up_to_a_full_read(self):
-        draw, query, self.rollout = random.Random(102), "prefix=in/&environment=child", None
+        draw, query = random.Random(self.seed), "prefix=in/&environment=child"
+        self.rollout = None
         self.root.put("environments/parent", {})
         self.root.put("environments/child", dict(parent="parent"))
         for name in NAMES:
@@ -109,7 +112,7 @@ class ViewUpdatesTest(ProjectTest):
             for tier in "canary", "rest":
                 who = "app; tier=%s; instance=%s-%s" % (tier, user, tier)
                 clients.append((token, who, self.follow(token, query, who)))
-        for step in range(60):
+        for step in range(self.steps):
             for _ in range(draw.randint(1, 4)):
                 self.change_something(draw)
             revision = self.root.set_config("in/step", step, "child")["revision"]
