@@ -39,6 +39,9 @@ __attribute__((noinline)) void buf_grow(struct buf *b, size_t more)
     CHECK(more <= SIZE_MAX / 4 && b->len <= SIZE_MAX / 4);
     size_t want = b->len + more;
     size_t cap = b->cap ? b->cap : 64;
+    /* One large piece is often all that a buffer gets, and memory limits count only its length. */
+    if (more > (64 << 10) && more > 2 * b->cap)
+        cap = want + want / 64;
     while (cap < want)
         cap *= 2;
     if (cap != b->cap)

@@ -148,14 +148,17 @@ enum err tls_write(struct tls *t, struct span plain, struct buf *wire)
 {
     CHECK(SSL_is_init_finished(t->ssl));
     ERR_clear_error();
+    (void)buf_room(wire, plain.len + (plain.len / SSL3_RT_MAX_PLAIN_LENGTH + 1) * 32);
+    /* Each SSL_write makes one record. It is taken at once, because the BIO keeps its largest size
+     * for as long as the connection lasts, and no limit counts that memory. */
     while (plain.len) {
         int most = plain.len > (1 << 20) ? 1 << 20 : (int)plain.len;
         int n = SSL_write(t->ssl, plain.data, most);
         if (n <= 0)
             return broken(t, wire);
         plain = span_from(plain, (size_t)n);
+        take_output(t, wire);
     }
-    take_output(t, wire);
     return ERR_OK;
 }
 

@@ -1,4 +1,5 @@
 #include "io/tls/tls.h"
+#include <malloc.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -85,6 +86,33 @@ TEST(tls_self_signed_is_for_its_hosts)
     EXPECT(stat(key, &s) == 0 && s.st_ino == before); /* a good pair is left alone */
     EXPECT(truncate(cert, 0) == 0 && tls_self_signed(cert, key, NULL, 0, 10, why) == ERR_OK);
     EXPECT(stat(key, &s) == 0 && s.st_ino != before);
+    tls_context_close(server);
+    tls_context_close(client);
+    remove_files();
+}
+
+TEST(tls_keeps_no_memory_for_a_large_write)
+{
+    static uint8_t large[1 << 20];
+    char why[TLS_WHY_MAX];
+    struct tls_context *server, *client;
+    struct buf wire;
+    EXPECT(make_files());
+    struct tls_options o = { .cert_file = cert, .key_file = key };
+    struct tls_options of_client = { .ca_file = cert, .client = true };
+    EXPECT(tls_context_open(&o, &server, why) == ERR_OK);
+    EXPECT(tls_context_open(&of_client, &client, why) == ERR_OK);
+    struct tls *a = tls_open(client, "localhost"), *b = tls_open(server, NULL);
+    buf_open(&wire, &heap);
+    EXPECT(shake_hands(a, b));
+    struct mallinfo2 before = mallinfo2();
+    EXPECT(tls_write(b, span_of(large, sizeof(large)), &wire) == ERR_OK);
+    EXPECT(wire.len > sizeof(large) && wire.cap < wire.len + wire.len / 8);
+    buf_close(&wire);
+    struct mallinfo2 after = mallinfo2();
+    EXPECT(after.uordblks + after.hblkhd < before.uordblks + before.hblkhd + (128 << 10));
+    tls_close(a);
+    tls_close(b);
     tls_context_close(server);
     tls_context_close(client);
     remove_files();

@@ -22,6 +22,10 @@ enum { STREAM_DRAIN_S = 60 };
  * once for each of them. */
 enum { WATCH_ITERATION_BYTES = 16 << 20, SUBSCRIPTION_ITERATION_BYTES = 128 << 20 };
 
+/* A queue's buffer grows by doubling. If its unused part counted as other memory, each measurement
+ * would make room for more queues. */
+enum { MEMORY_PER_QUEUED_BYTE = 2 };
+
 /* The accounting of one push stream's send queue. It is not in the call's arena, which many streams
  * never need. */
 struct push_queue {
@@ -147,7 +151,7 @@ static size_t held_by_all(const struct serve *s)
         held += held_by_conn(c);
     for (size_t i = 0; i < s->calls.n; i++)
         held += held_by_call(s->calls.items[i]);
-    return held;
+    return held * MEMORY_PER_QUEUED_BYTE;
 }
 
 static void abort_unread_streams(struct serve *s)

@@ -346,12 +346,22 @@ static bool may_have_changed_state(const struct call *call)
     return rest_request_modifies_state(rest, &call->http) && !rest->dry_run && !preview;
 }
 
+/* Over HTTP/2, the call keeps a body until the stream has sent its copy. That alone does not make a
+ * response too large. */
+static size_t memory_of_response(const struct call *call, const struct http_answer *a)
+{
+    size_t len = a->body.len, most = call->node->state.serve->answer_bytes_max;
+    if (a->deferred)
+        return a->deferred->bytes;
+    return call->stream && len > ANSWER_SMALL_BYTES && len <= most / 2 ? 2 * len : len;
+}
+
 /* Reserves memory if encoding made the response larger than the reply that was charged. Returns
  * NULL on success, or the error response to send instead. */
 static const struct http_answer *reserve_or_refuse(struct call *call, const struct http_answer *a,
                                                    bool succeeded, struct http_answer *refusal)
 {
-    size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
+    size_t bytes = memory_of_response(call, a);
     if (call_gateway(call) || bytes <= call->reserved.bytes + ANSWER_SMALL_BYTES)
         return NULL;
     enum err e = admit_reserve_memory(call, bytes - call->reserved.bytes);

@@ -66,12 +66,14 @@ void rest_respond_bulk_flags(const struct rest_call *call, struct span body, str
 
 /* Evaluates the flags that the caller may read. Returns false if a limit is exceeded. */
 static bool add_permitted_flags(struct flagset *set, const struct flag_reader *reader,
-                                struct flag_context *context, struct arena *arena, struct buf *out)
+                                struct flag_context *context, struct buf *out)
 {
     struct flagset_part part;
     size_t compiled_max = flagset_uncached_compiled_bytes(set) + FLAGSET_UNCACHED_BYTES_MAX;
     struct jsonw w = { .out = out };
-    bool fits = flag_scope_list(reader, arena, &part);
+    struct arena names;
+    arena_open(&names, out->alloc);
+    bool fits = flag_scope_list(reader, &names, &part);
     for (size_t i = 0; fits && i < part.n; i++) {
         struct flag_result result;
         if (!flagset_evaluate_named(set, part.names[i], context, &result))
@@ -82,6 +84,7 @@ static bool add_permitted_flags(struct flagset *set, const struct flag_reader *r
         jsonw_object_end(&w);
         fits = out->len <= REST_VALUES_MAX && flagset_uncached_compiled_bytes(set) <= compiled_max;
     }
+    arena_close(&names);
     return fits;
 }
 
@@ -106,7 +109,7 @@ void rest_answer_bulk_flags(const struct rest_call *call, const struct kv *kv,
     if (call->filter) {
         const struct flag_reader reader = { call->filter->auth, kv, call->filter->user, call->chain,
                                             call->levels };
-        fits = add_permitted_flags(set, &reader, &context, arena, &b);
+        fits = add_permitted_flags(set, &reader, &context, &b);
         buf_text(&b, "],\"metadata\":{\"filtered\":true}");
         has_stream = flag_scope_id(&reader, arena) != 0; /* Others may not open the stream. */
     } else {
@@ -118,7 +121,9 @@ void rest_answer_bulk_flags(const struct rest_call *call, const struct kv *kv,
     else
         buf_u8(&b, '}');
     fits = fits && b.len <= REST_VALUES_MAX;
-    respond(call, fits ? arena_copy(arena, buf_all(&b)) : SPAN_NONE,
-            has_stream ? call->ticket : SPAN_NONE, arena, out);
+    respond(call, fits ? buf_all(&b) : SPAN_NONE, has_stream ? call->ticket : SPAN_NONE, arena,
+            out);
+    if (out->body.data == b.data) /* Adding a ticket would have copied it. */
+        out->body = arena_copy(arena, out->body);
     buf_close(&b);
 }
