@@ -546,7 +546,7 @@ static void keep_slots(struct flagrule_bundle *b, const struct flagrule_bundle *
     }
 }
 
-/* Appends the flag in place of `old`, which may be NULL. Returns false if that needs a full build. */
+/* Appends the flag in place of `old`, which may be NULL. Returns false if others may change. */
 static bool update_flag(struct builder *b, struct span name, const struct slot *old)
 {
     struct flagrule_bundle *bundle = b->bundle;

@@ -46,7 +46,7 @@ bool flagrule_is_complete(const struct flagrule_bundle *b);
 /* Returns how many flags have a part that the format cannot express. */
 size_t flagrule_count_remote(const struct flagrule_bundle *b);
 size_t flagrule_size(const struct flagrule_bundle *b); /* of all its JSON, in bytes */
-/* Returns a hash of all that a client gets from a complete bundle. It is the same on every member. */
+/* Returns a hash of all that a client gets from a complete bundle. All members give the same. */
 uint64_t flagrule_digest(const struct flagrule_bundle *b);
 struct flagrule_bundle *flagrule_retain(struct flagrule_bundle *b);
 void flagrule_release(struct flagrule_bundle *b); /* `b` may be NULL. */
@@ -60,8 +60,8 @@ struct flagrule_cursor {
     size_t from, to;
     bool started, done;
 };
-/* Appends the fields `full`, `shared`, `flags`, `more` and `digest` of the next message that takes a client
- * from one complete bundle to another. `from` is NULL if the client has nothing. Returns false if
- * the bundles do not differ and the cursor has not started, so that no message is needed. */
+/* Appends the fields `full`, `shared`, `flags`, `more` and `digest` of the next message that takes
+ * a client from one complete bundle to another. `from` is NULL if the client has nothing. Returns
+ * false if the bundles do not differ and the cursor has not started, so that none is needed. */
 bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_bundle *to,
                      struct flagrule_cursor *cursor, struct buf *out);
