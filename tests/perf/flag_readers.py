@@ -272,9 +272,10 @@ def main() -> None:
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     queues, answers = ("--queue-bytes-max", str(LIMIT)), ("--answer-bytes-max", str(LIMIT))
-    for measure, args in ((other_projects, ()), (one_flag, ()), (unread_flags, queues),
-                          (unread_ofrep, answers), (unread_http2, answers), (long_polls, answers),
-                          (blocking_queries, answers)):
+    measures: list[tuple[Callable[[Server], Iterator[Row]], tuple[str, ...]]] = [
+        (other_projects, ()), (one_flag, ()), (unread_flags, queues), (unread_ofrep, answers),
+        (unread_http2, answers), (long_polls, answers), (blocking_queries, answers)]
+    for measure, args in measures:
         if options.only in measure.__name__:
             with Server(options.network_threads, *args) as server:
                 for row in measure(server):

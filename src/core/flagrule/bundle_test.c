@@ -120,7 +120,7 @@ TEST(flagrule_update_equals_a_full_build)
     store(&w, flagset_shared_key(&w.arena, SPAN("e")),
           span_text(arena_format(&w.arena,
                                  "{\"$evaluators\":{\"large\":{\"==\":[{\"var\":\"a\"},\"%*s\"]}}}",
-                                 42000, "")));
+                                 36000, "")));
     for (size_t i = 0; i < NAMES; i++) {
         w.names[i] = span_text(arena_format(&w.arena, "f%03zu", i));
         change_flag(&w, i);
