@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include "base/backoff.h"
 #include "base/text.h"
+#include "libconfman/changed_keys.h"
 #include "libconfman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -760,4 +761,45 @@ enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefi
     free(items);
     copy_release(copy, p);
     return ok ? CONFMAN_OK : CONFMAN_NO_MEMORY;
+}
+
+void copy_drop_mark(struct confman_copy *copy, struct part **mark)
+{
+    if (*mark)
+        copy_release(copy, *mark);
+    *mark = NULL;
+}
+
+static bool looks_same(const struct item *a, const struct item *b)
+{
+    return a == b || (same_config(a, b) && a->type == b->type && a->staged == b->staged &&
+                      a->sealed == b->sealed);
+}
+
+static bool list_changed(const struct part *a, const struct part *b, size_t max, struct buf *keys)
+{
+    for (size_t i = 0, k = 0, n = 0; i < a->n || k < b->n;) {
+        const struct item *x = i < a->n ? a->entries[i].item : NULL;
+        const struct item *y = k < b->n ? b->entries[k].item : NULL;
+        int order = x == y ? 0 : !x ? 1 : !y ? -1 : span_compare(x->key, y->key);
+        i += order <= 0;
+        k += order >= 0;
+        if (!order && looks_same(x, y))
+            continue;
+        if (n++ == max)
+            return false;
+        buf_span(keys, order < 0 ? x->key : y->key);
+        buf_u8(keys, 0);
+    }
+    return true;
+}
+
+bool copy_list_changed_keys(struct confman_copy *copy, struct part **mark, size_t max,
+                            struct buf *keys)
+{
+    struct part *now = hold_configs(copy);
+    bool listed = *mark && now && list_changed(*mark, now, max, keys);
+    copy_drop_mark(copy, mark);
+    *mark = now;
+    return listed;
 }

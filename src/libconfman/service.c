@@ -67,12 +67,9 @@ static void publish_list(struct confman_service *s)
         return;
     monitor_enter(s->client->monitor);
     buf_reset(&s->listed);
-    buf_text(&s->listed, "[");
-    for (size_t i = 0; i < s->seats.n; i++) {
-        buf_text(&s->listed, i ? "," : "");
-        buf_span(&s->listed, s->seats.items[i]->json);
-    }
-    buf_text(&s->listed, "]");
+    buf_varint(&s->listed, s->seats.n);
+    for (size_t i = 0; i < s->seats.n; i++)
+        buf_sized(&s->listed, s->seats.items[i]->json);
     monitor_leave(s->client->monitor);
     monitor_signal(s->event);
 }

@@ -10,8 +10,9 @@
 enum confman_code service_list_open(struct confman *c,
                                     const struct confman_service_options *options, int event,
                                     struct confman_service **out, struct confman_error *error);
-/* Appends the available instances as a JSON array, in no particular order. Returns false if neither
- * a server nor the cache file has supplied them yet. */
+/* Appends the number of available instances as a varint, and the JSON of each as buf_sized does. A
+ * change moves few of them to other places. Returns false if neither a server nor the cache file
+ * has supplied them yet. */
 bool service_list_read(struct confman_service *s, struct buf *out);
 
 /* Appends the ID that the server gave an instance, or nothing while it is not registered. */

@@ -4,18 +4,28 @@
  * FILE.service-NAME. */
 #include "agent/run/instances.h"
 #include <ctype.h>
-#include <stdlib.h>
+#include "base/check.h"
 #include "base/format.h"
+#include "base/sort.h"
+#include "base/vec.h"
 #include "cli/message.h"
 #include "cli/output.h"
 #include "io/loop/loop.h"
 #include "io/monitor/monitor.h"
 #include "libconfman/service_list.h"
 
+/* An instance is parsed only if its text differs from the last one at its place in the list. */
+struct parsed {
+    struct span text;
+    json_t *id, *instance;
+};
+
 struct followed {
     const char *name;
     struct confman_service *copy;
-    bool refused; /* a refusal by the server was reported, and has not ended */
+    bool refused;      /* a refusal by the server was reported, and has not ended */
+    struct buf listed; /* holds the texts of `parsed` */
+    VEC(struct parsed) parsed;
 };
 
 struct instances {
@@ -89,33 +99,75 @@ const char *instance_describe(const json_t *instance)
 
 static int by_id(const void *a, const void *b)
 {
-    return span_compare(jsonr_get_text(*(json_t *const *)a, "id"),
-                        jsonr_get_text(*(json_t *const *)b, "id"));
+    return span_compare(jsonr_string_to_span(((const struct parsed *)a)->id),
+                        jsonr_string_to_span(((const struct parsed *)b)->id));
+}
+
+static void forget_parsed(struct parsed *p)
+{
+    json_decref(p->id);
+    json_decref(p->instance);
+    *p = (struct parsed){ .id = NULL };
+}
+
+static bool parse_instance(struct parsed *p, struct span text)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *from;
+    if (!p->instance || !span_equal(p->text, text)) {
+        forget_parsed(p);
+        if (jsonr_parse_file_contents(text, false, &from, why) != ERR_OK)
+            return false;
+        p->id = json_incref(json_object_get(from, "id"));
+        p->instance = make_instance(from);
+        json_decref(from);
+    }
+    p->text = text;
+    return true;
+}
+
+static void resize_parsed(struct followed *f, size_t n)
+{
+    while (f->parsed.n > n)
+        forget_parsed(&f->parsed.items[--f->parsed.n]);
+    while (f->parsed.n < n)
+        VEC_PUSH(&f->parsed, &cli_heap, (struct parsed){ .id = NULL });
+}
+
+static json_t *sort_instances(const struct followed *f)
+{
+    size_t n = f->parsed.n, size = (2 * n + 1) * sizeof(struct sort_entry);
+    struct sort_entry *sorted = mem_alloc(&cli_heap, size);
+    json_t *list = json_array();
+    for (size_t i = 0; i < n; i++) {
+        const struct parsed *p = &f->parsed.items[i];
+        sorted[i] = (struct sort_entry){ sort_rank_of_bytes(jsonr_string_to_span(p->id)), p };
+    }
+    sort_by_rank(sorted, n, by_id, sorted + n);
+    for (size_t i = 0; i < n; i++)
+        json_array_append(list, ((const struct parsed *)sorted[i].item)->instance);
+    mem_free(&cli_heap, sorted, size);
+    return list;
 }
 
 /* Returns NULL if the instances are not known. */
-static json_t *read_service(const struct followed *f)
+static json_t *read_service(struct followed *f)
 {
-    char why[JSONR_WHY_MAX];
-    struct buf text;
-    json_t *all = NULL;
-    buf_open(&text, &cli_heap);
-    bool known = service_list_read(f->copy, &text);
-    if (known && jsonr_parse_file_contents(buf_all(&text), false, &all, why) != ERR_OK)
+    struct buf before = f->listed;
+    uint64_t n = 0;
+    buf_open(&f->listed, &cli_heap);
+    bool known = service_list_read(f->copy, &f->listed), readable = true;
+    struct span rest = buf_all(&f->listed), text;
+    CHECK(!known || span_varint(&rest, &n));
+    resize_parsed(f, n);
+    for (size_t i = 0; i < n; i++) {
+        CHECK(span_sized(&rest, rest.len, &text));
+        readable &= parse_instance(&f->parsed.items[i], text);
+    }
+    buf_close(&before);
+    if (!readable)
         cli_error(EXIT_DONE, "run: the instances of %s cannot be read", f->name);
-    buf_close(&text);
-    if (!all)
-        return NULL;
-    size_t n = json_array_size(all), size = (n + 1) * sizeof(json_t *);
-    json_t **sorted = mem_alloc(&cli_heap, size), *list = json_array();
-    for (size_t i = 0; i < n; i++)
-        sorted[i] = json_array_get(all, i);
-    qsort(sorted, n, sizeof(json_t *), by_id);
-    for (size_t i = 0; i < n; i++)
-        json_array_append_new(list, make_instance(sorted[i]));
-    mem_free(&cli_heap, sorted, size);
-    json_decref(all);
-    return list;
+    return known && readable ? sort_instances(f) : NULL;
 }
 
 static void report_access(struct followed *f)
@@ -169,8 +221,10 @@ struct instances *instances_open(const char *const *services, struct arena *aren
     while (services[s->n])
         s->n++;
     s->items = ARENA_ARRAY(arena, struct followed, s->n + 1);
-    for (size_t i = 0; i < s->n; i++)
+    for (size_t i = 0; i < s->n; i++) {
         s->items[i].name = services[i];
+        buf_open(&s->items[i].listed, &cli_heap);
+    }
     return s;
 }
 
@@ -252,8 +306,12 @@ int instances_fd(const struct instances *s)
 
 void instances_close(struct instances *s)
 {
-    for (size_t i = 0; i < s->n; i++)
-        confman_service_close(s->items[i].copy);
+    for (struct followed *f = s->items; f < s->items + s->n; f++) {
+        confman_service_close(f->copy);
+        resize_parsed(f, 0);
+        VEC_CLOSE(&f->parsed, &cli_heap);
+        buf_close(&f->listed);
+    }
     if (s->event >= 0)
         monitor_event_close(s->event);
     json_decref(s->in_use);

@@ -195,10 +195,11 @@ bool last_good_cache_load(const struct last_good_cache *cache, struct confman *c
                                          option_text_or(o, "prefix", ""), &list))
         return false;
     out->revision = list->revision;
-    bool loaded =
-        last_good_cache_load_encrypted(cache, out) ||
-        (render_configs(o, cache->templates, list, out) == EXIT_DONE &&
-         render_secrets(o, cache->templates, c, out) == EXIT_DONE && render_end(out) == EXIT_DONE);
+    struct renderer *renderer = renderer_open(o, cache->templates);
+    bool loaded = last_good_cache_load_encrypted(cache, out) ||
+                  (renderer_put_all(renderer, list) == EXIT_DONE &&
+                   renderer_finish(renderer, c, out) == EXIT_DONE);
+    renderer_close(renderer);
     confman_list_free(list);
     if (!loaded) {
         rendered_close(out);

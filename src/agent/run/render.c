@@ -8,12 +8,13 @@
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/text.h"
+#include "base/vec.h"
 #include "cli/door.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "io/process/process.h"
-#include "libconfman/confman.h"
+#include "libconfman/changed_keys.h"
 
 enum { NAME_MAX_BYTES = 256, VARIABLE_MAX = 128 << 10 /* execve(2): MAX_ARG_STRLEN */ };
 
@@ -53,12 +54,29 @@ static struct span next_variable(struct span *rest)
     return variable;
 }
 
-static bool has_variable_with_prefix(struct span variables, struct span prefix)
+/* Returns the variables from the one that starts with "NAME=" on, or an empty span. */
+static struct span seek_variable(struct span variables, struct span start)
 {
-    while (variables.len)
-        if (span_starts(next_variable(&variables), prefix))
-            return true;
-    return false;
+    while (variables.len && !span_starts(variables, start))
+        next_variable(&variables);
+    return variables;
+}
+
+/* Skips the variables with which both lists begin. */
+static void skip_common(struct span *a, struct span *b)
+{
+    enum { BLOCK = 256 };
+    size_t n = 0, most = a->len < b->len ? a->len : b->len;
+    while (n + BLOCK <= most && memcmp(a->data + n, b->data + n, BLOCK) == 0)
+        n += BLOCK;
+    while (n < most && a->data[n] == b->data[n])
+        n++;
+    while (n && a->data[n - 1])
+        n--;
+    if (n) {
+        *a = span_from(*a, n);
+        *b = span_from(*b, n);
+    }
 }
 
 static bool is_named_by(const struct option_list *list, struct span name)
@@ -77,15 +95,23 @@ static void list_missing(const struct options *named, struct span these, struct 
                          bool by_value, struct buf *out)
 {
     enum { LIST_BYTES = 256 };
-    while (these.len && out->len < LIST_BYTES) {
+    struct span rest = others; /* Both have the same order, so the match is usually its first. */
+    for (skip_common(&these, &rest); these.len && out->len < LIST_BYTES;
+         skip_common(&these, &rest)) {
         struct span variable = next_variable(&these);
         struct span name = span_of(variable.data, strcspn((const char *)variable.data, "="));
-        if (named && !is_named_by(option_list(named, "map"), name) &&
-            !is_named_by(option_list(named, "secret"), name))
-            continue;
-        if (!has_variable_with_prefix(others,
-                                      by_value ? variable : span_of(name.data, name.len + 1)))
+        struct span start = span_of(name.data, name.len + 1);
+        bool counts = !named || is_named_by(option_list(named, "map"), name) ||
+                      is_named_by(option_list(named, "secret"), name);
+        struct span match = span_starts(rest, start) ? rest
+                            : counts                 ? seek_variable(others, start)
+                                                     : SPAN_NONE;
+        if (counts && !span_starts(match, by_value ? variable : start))
             buf_format(out, "%s%.*s", out->len ? ", " : "", SPAN_ARG(name));
+        if (match.len) {
+            next_variable(&match);
+            rest = match;
+        }
     }
 }
 
@@ -166,7 +192,7 @@ static int by_name(const void *a, const void *b)
     return order ? order : (n > k) - (n < k);
 }
 
-int render_end(const struct rendered_output *r)
+static int check_names(const struct rendered_output *r)
 {
     const char **all = mem_alloc(&cli_heap, (r->n_variables + 1) * sizeof(*all));
     const char *at = (const char *)r->variables.data;
@@ -182,30 +208,6 @@ int render_end(const struct rendered_output *r)
                                (int)strcspn(all[i], "="), all[i]);
     mem_free(&cli_heap, all, (r->n_variables + 1) * sizeof(*all));
     return status;
-}
-
-static int by_key(const void *key, const void *config)
-{
-    return strcmp(key, (*(const struct confman_config *const *)config)->key);
-}
-
-/* A file of a config that is gone goes too: else the next start reads the old value. */
-static void miss(const struct option_list *options, const struct confman_list *list,
-                 struct rendered_output *r, bool files)
-{
-    for (int i = 0; i < options->n; i++) {
-        const char *path = strchr(options->items[i], '=') + 1;
-        char *key = strndup(options->items[i], (size_t)(path - options->items[i]) - 1);
-        CHECK(key);
-        if (!list->count ||
-            !bsearch(key, list->configs, list->count, sizeof(*list->configs), by_key)) {
-            cli_error(EXIT_DONE, "run: no config is called %s%s", key,
-                      files ? ", so its file is not written" : "");
-            if (files)
-                files_add(&r->files, path, KIND_REMOVED, SPAN_NONE);
-        }
-        free(key);
-    }
 }
 
 /* A broken reference is never passed as text: the program would use it as an address, or as a
@@ -230,25 +232,26 @@ static int check_resolved(const struct confman_config *k, struct rendered_output
                      k->key, k->unresolved, k->key);
 }
 
-static uint64_t hash_config(const struct confman_config *k, uint64_t hash)
+/* The hashes of several configs are sums, so that one config can be taken out again. */
+static uint64_t hash_config(const struct confman_config *k)
 {
-    if (k->secret)
-        hash ^= k->template_hash;
-    else
-        hash = hash_bytes(span_of(k->value, k->value_size), hash);
-    return hash_bytes(span_text(k->key), hash);
+    return hash_bytes(span_text(k->key), k->secret
+                                             ? k->template_hash
+                                             : hash_bytes(span_of(k->value, k->value_size), 0));
+}
+
+static void add_hashes(const struct confman_config *k, struct rendered_output *out)
+{
+    struct span key = span_text(k->key), value = span_of(k->value, k->value_size);
+    uint64_t hash = hash_bytes(key, (uint64_t)k->revision);
+    out->templates_hash += hash_bytes(k->template_hash ? SPAN("") : value, hash + k->template_hash);
+    out->values_hash += hash_bytes(value, hash_bytes(key, 0));
 }
 
 void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out)
 {
-    for (size_t i = 0; i < list->count; i++) {
-        const struct confman_config *k = list->configs[i];
-        struct span value = span_of(k->value, k->value_size);
-        uint64_t hash = hash_bytes(span_text(k->key), out->templates_hash + (uint64_t)k->revision);
-        out->templates_hash =
-            hash_bytes(k->template_hash ? SPAN("") : value, hash + k->template_hash);
-        out->values_hash = hash_bytes(value, out->values_hash);
-    }
+    for (size_t i = 0; i < list->count; i++)
+        add_hashes(list->configs[i], out);
 }
 
 /* The configs that are being rendered. */
@@ -299,7 +302,7 @@ static int render_config(const struct rendering *g, const struct confman_config 
     int status = check_resolved(k, r);
     r->has_secrets |= k->secret;
     r->staged |= k->staged;
-    r->configs_hash = hash_config(k, r->configs_hash);
+    r->configs_hash += hash_config(k);
     if (status == EXIT_DONE && file)
         status = add_config_file(k, file, r);
     if (status == EXIT_DONE && templated)
@@ -311,16 +314,214 @@ static int render_config(const struct rendering *g, const struct confman_config 
     return file || templated ? EXIT_DONE : add_usual_variable(k, short_key, r);
 }
 
-int render_configs(const struct options *o, const struct templates *templates,
-                   const struct confman_list *list, struct rendered_output *r)
+/* ---- all configs, as pieces that can be replaced one by one ---- */
+
+enum { VARIABLES, FILES, INPUTS, BUFFERS };
+
+/* What one config adds to the output. */
+struct piece {
+    char *key;
+    size_t ends[BUFFERS];
+    uint64_t configs_hash, templates_hash, values_hash;
+    bool secret, staged;
+};
+
+struct renderer {
+    const struct options *o;
+    const struct templates *templates;
+    struct confman_copy *copy;
+    struct part *mark;        /* the copy's configs that the pieces were made of */
+    VEC(struct piece) pieces; /* in the order of their keys */
+    struct buf buffers[BUFFERS];
+    struct rendered_output one; /* the config that is being rendered */
+    uint64_t configs_hash, templates_hash, values_hash;
+    size_t n_variables, n_secret, n_staged;
+    bool complete;      /* The pieces are those of all configs. */
+    bool names_checked; /* No two variables have the same name. */
+};
+
+struct renderer *renderer_open(const struct options *o, const struct templates *templates)
 {
-    struct rendering g = { .o = o, .templates = templates, .out = r };
-    int status = EXIT_DONE;
-    miss(option_list(o, "file"), list, r, true);
-    miss(option_list(o, "map"), list, r, false);
-    for (size_t i = 0; i < list->count && status == EXIT_DONE; i++)
-        status = render_config(&g, list->configs[i]);
+    struct renderer *r = mem_zero(&cli_heap, sizeof(*r));
+    r->o = o;
+    r->templates = templates;
+    rendered_open(&r->one);
+    for (int i = 0; i < BUFFERS; i++)
+        buf_open(&r->buffers[i], &cli_heap);
+    return r;
+}
+
+static size_t start_of(const struct renderer *r, size_t at, int buffer)
+{
+    return at ? r->pieces.items[at - 1].ends[buffer] : 0;
+}
+
+/* Returns true if the key is at *at, and otherwise where it belongs. */
+static bool find_piece(const struct renderer *r, const char *key, size_t *at)
+{
+    size_t end = r->pieces.n;
+    for (*at = 0; *at < end;) {
+        size_t middle = (*at + end) / 2;
+        if (strcmp(r->pieces.items[middle].key, key) < 0)
+            *at = middle + 1;
+        else
+            end = middle;
+    }
+    return *at < r->pieces.n && strcmp(r->pieces.items[*at].key, key) == 0;
+}
+
+/* `sign` is 1 to add the piece to the totals, and -1 to take it out. */
+static void count_piece(struct renderer *r, size_t at, uint64_t sign)
+{
+    const struct piece *p = &r->pieces.items[at];
+    r->configs_hash += sign * p->configs_hash;
+    r->templates_hash += sign * p->templates_hash;
+    r->values_hash += sign * p->values_hash;
+    r->n_variables += sign * (p->ends[VARIABLES] > start_of(r, at, VARIABLES));
+    r->n_secret += sign * p->secret;
+    r->n_staged += sign * p->staged;
+}
+
+static void replace_bytes(struct renderer *r, size_t at, int buffer, struct span bytes)
+{
+    struct buf *b = &r->buffers[buffer];
+    size_t start = start_of(r, at, buffer), end = r->pieces.items[at].ends[buffer];
+    size_t growth = bytes.len - (end - start); /* It wraps around if the piece shrinks. */
+    buf_room(b, bytes.len);
+    if (growth)
+        memmove(b->data + start + bytes.len, b->data + end, b->len - end);
+    if (bytes.len)
+        memcpy(b->data + start, bytes.data, bytes.len);
+    b->len += growth;
+    for (size_t i = at; growth && i < r->pieces.n; i++)
+        r->pieces.items[i].ends[buffer] += growth;
+}
+
+static void insert_empty_piece(struct renderer *r, size_t at, const char *key)
+{
+    struct piece p = { .key = strdup(key) };
+    CHECK(p.key);
+    for (int i = 0; i < BUFFERS; i++)
+        p.ends[i] = start_of(r, at, i);
+    VEC_PUSH(&r->pieces, &cli_heap, p);
+    memmove(r->pieces.items + at + 1, r->pieces.items + at, (r->pieces.n - 1 - at) * sizeof(p));
+    r->pieces.items[at] = p;
+}
+
+/* Renders one config in the place of its earlier piece. `k` is NULL if the config is gone. */
+static int put_config(struct renderer *r, const char *key, const struct confman_config *k)
+{
+    struct rendered_output *one = &r->one;
+    struct buf *made[BUFFERS] = { &one->variables, &one->files, &one->inputs };
+    struct rendering g = { .o = r->o, .templates = r->templates, .out = one };
+    size_t at;
+    one->configs_hash = one->templates_hash = one->values_hash = 0;
+    one->has_secrets = one->staged = false;
+    int status = k ? render_config(&g, k) : EXIT_DONE;
+    if (k)
+        add_hashes(k, one);
+    if (!find_piece(r, key, &at))
+        insert_empty_piece(r, at, key);
+    size_t n_variables = r->n_variables;
+    count_piece(r, at, (uint64_t)-1);
+    for (int i = 0; i < BUFFERS; i++) {
+        replace_bytes(r, at, i, buf_all(made[i]));
+        if (made[i]->len)
+            explicit_bzero(made[i]->data, made[i]->len);
+        buf_reset(made[i]);
+    }
+    struct piece *p = &r->pieces.items[at];
+    p->configs_hash = one->configs_hash;
+    p->templates_hash = one->templates_hash;
+    p->values_hash = one->values_hash;
+    p->secret = one->has_secrets;
+    p->staged = one->staged;
+    count_piece(r, at, 1);
+    r->names_checked &= r->n_variables <= n_variables;
+    if (!k) {
+        free(p->key);
+        memmove(p, p + 1, (--r->pieces.n - at) * sizeof(*p));
+    }
     return status;
+}
+
+static void remove_pieces(struct renderer *r)
+{
+    for (; r->pieces.n; free(r->pieces.items[--r->pieces.n].key))
+        count_piece(r, r->pieces.n - 1, (uint64_t)-1);
+    for (int i = 0; i < BUFFERS; i++) {
+        buf_close_wiped(&r->buffers[i]);
+        buf_open(&r->buffers[i], &cli_heap);
+    }
+}
+
+void renderer_close(struct renderer *r)
+{
+    copy_drop_mark(r->copy, &r->mark);
+    remove_pieces(r);
+    VEC_CLOSE(&r->pieces, &cli_heap);
+    rendered_close(&r->one);
+    mem_free(&cli_heap, r, sizeof(*r));
+}
+
+int renderer_put_all(struct renderer *r, const struct confman_list *list)
+{
+    int status = EXIT_DONE;
+    remove_pieces(r);
+    for (size_t i = 0; i < list->count && status == EXIT_DONE; i++)
+        status = put_config(r, list->configs[i]->key, list->configs[i]);
+    r->complete = status == EXIT_DONE;
+    return status;
+}
+
+/* Renders the config with this key again, or all of them if it is NULL. */
+static int read_configs(struct renderer *r, const char *key)
+{
+    struct confman_list *list;
+    enum confman_code code = confman_copy_list(r->copy, key, &list);
+    if (code != CONFMAN_OK)
+        return cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
+    bool exists = key && list->count && strcmp(list->configs[0]->key, key) == 0;
+    int status =
+        key ? put_config(r, key, exists ? list->configs[0] : NULL) : renderer_put_all(r, list);
+    confman_list_free(list);
+    return status;
+}
+
+int renderer_follow(struct renderer *r, struct confman_copy *copy, bool *unavailable)
+{
+    enum { PIECES_MAX = 100 }; /* Replacing a piece moves all that follow it. */
+    struct buf keys;
+    buf_open(&keys, &cli_heap);
+    bool partial = copy_list_changed_keys(copy, &r->mark, PIECES_MAX, &keys) && r->complete;
+    r->copy = copy;
+    r->one.unavailable = false;
+    int status = partial ? EXIT_DONE : read_configs(r, NULL);
+    for (struct span rest = buf_all(&keys); partial && status == EXIT_DONE && rest.len;)
+        status = read_configs(r, (const char *)span_cut(&rest, 0).data);
+    r->complete = status == EXIT_DONE;
+    *unavailable = r->one.unavailable;
+    buf_close(&keys);
+    return status;
+}
+
+/* A file of a config that is gone goes too: else the next start reads the old value. */
+static void miss(const struct renderer *r, const char *option, struct buf *files)
+{
+    const struct option_list *options = option_list(r->o, option);
+    for (int i = 0; i < options->n; i++) {
+        const char *path = strchr(options->items[i], '=') + 1;
+        char *key = strndup(options->items[i], (size_t)(path - options->items[i]) - 1);
+        size_t at;
+        CHECK(key);
+        if (!find_piece(r, key, &at)) {
+            cli_error(EXIT_DONE, "run: no config is called %s%s", key,
+                      files ? ", so its file is not written" : "");
+            if (files)
+                files_add(files, path, KIND_REMOVED, SPAN_NONE);
+        }
+        free(key);
+    }
 }
 
 /* ---- secrets ---- */
@@ -395,14 +596,27 @@ static int render_secret(const struct rendering *g, const char *spec)
     return status;
 }
 
-int render_secrets(const struct options *o, const struct templates *templates, struct confman *c,
-                   struct rendered_output *r)
+int renderer_finish(struct renderer *r, struct confman *c, struct rendered_output *out)
 {
-    struct rendering g = { .o = o, .templates = templates, .client = c, .out = r };
+    const struct option_list *secrets = option_list(r->o, "secret");
+    struct rendering g = { .o = r->o, .templates = r->templates, .client = c, .out = out };
     int status = EXIT_DONE;
-    r->has_secrets |= option_list(o, "secret")->n > 0;
-    for (int i = 0; i < option_list(o, "secret")->n && status == EXIT_DONE; i++)
-        status = render_secret(&g, option_list(o, "secret")->items[i]);
+    miss(r, "file", &out->files);
+    miss(r, "map", NULL);
+    buf_span(&out->variables, buf_all(&r->buffers[VARIABLES]));
+    buf_span(&out->files, buf_all(&r->buffers[FILES]));
+    buf_span(&out->inputs, buf_all(&r->buffers[INPUTS]));
+    out->n_variables = r->n_variables;
+    out->configs_hash = r->configs_hash;
+    out->templates_hash = r->templates_hash;
+    out->values_hash = r->values_hash;
+    out->staged = r->n_staged > 0;
+    out->has_secrets = r->n_secret > 0 || secrets->n > 0;
+    for (int i = 0; i < secrets->n && status == EXIT_DONE; i++)
+        status = render_secret(&g, secrets->items[i]);
+    if (status == EXIT_DONE && !r->names_checked)
+        status = check_names(out);
+    r->names_checked = status == EXIT_DONE;
     return status;
 }
 

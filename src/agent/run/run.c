@@ -59,25 +59,24 @@ static int64_t drain_seconds(const struct options *o)
 
 /* ---- what it gets ---- */
 
-/* Reads the configs, and the matching snapshot for the cache file. */
-static enum confman_code read_copy(struct running *r, struct rendered_output *out,
-                                   struct confman_list **list)
+/* Notes the copy's revision, and takes its snapshot for the cache file. The configs that are read
+ * next match them unless copy_has_moved. */
+static void begin_reading(struct running *r, struct rendered_output *out)
 {
     struct confman_error e;
-    enum confman_code code;
-    do {
-        confman_list_free(*list);
-        confman_answer_free(out->snapshot);
-        out->snapshot = NULL;
-        r->changes = confman_copy_changes(r->copy);
-        out->revision = confman_copy_revision(r->copy);
-        /* Values that came from the cache are not saved again, which could discard its secrets. */
-        if (r->cache.path && !r->offline &&
-            confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
-            cli_error(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
-        code = confman_copy_list(r->copy, NULL, list);
-    } while (r->changes != confman_copy_changes(r->copy));
-    return code;
+    confman_answer_free(out->snapshot);
+    out->snapshot = NULL;
+    r->changes = confman_copy_changes(r->copy);
+    out->revision = confman_copy_revision(r->copy);
+    /* Values that came from the cache are not saved again, which could discard its secrets. */
+    if (r->cache.path && !r->offline &&
+        confman_copy_snapshot(r->copy, &out->snapshot, &e) != CONFMAN_OK)
+        cli_error(EXIT_DONE, "run: the cache file is not updated: %s", e.text);
+}
+
+static bool copy_has_moved(const struct running *r)
+{
+    return r->changes != confman_copy_changes(r->copy);
 }
 
 /* Uses the instances that the program has, so that a change of them cannot make values fail. */
@@ -89,19 +88,14 @@ static int expand(struct running *r, struct rendered_output *values)
 
 static int render(struct running *r, struct rendered_output *out)
 {
-    struct confman_list *list = NULL;
+    int status;
     rendered_open(out);
-    enum confman_code code = read_copy(r, out, &list);
-    int status = code == CONFMAN_OK
-                     ? render_configs(r->o, r->templates, list, out)
-                     : cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
-    if (code == CONFMAN_OK)
-        rendered_hash_configs(list, out);
-    confman_list_free(list);
+    do {
+        begin_reading(r, out);
+        status = renderer_follow(r->renderer, r->copy, &out->unavailable);
+    } while (copy_has_moved(r));
     if (status == EXIT_DONE)
-        status = render_secrets(r->o, r->templates, r->client, out);
-    if (status == EXIT_DONE)
-        status = render_end(out);
+        status = renderer_finish(r->renderer, r->client, out);
     return status == EXIT_DONE ? expand(r, out) : status;
 }
 
@@ -227,7 +221,7 @@ static void on_unready(void *context)
         loop_timer_set(r->loop, &r->unready, loop_clock_us() / 1000 + QUIET_MS);
     else if (r->refreshing && r->change.action == ACTION_RESTART)
         cli_error(EXIT_DONE, "run: the check has not passed since the restart for %s",
- r->renewing ? "a new certificate" : "other instances");
+                  r->renewing ? "a new certificate" : "other instances");
     else if (r->unproven && !r->ending && !r->reload)
         refuse(r, "its check has not passed since its restart or reload");
 }
@@ -299,9 +293,9 @@ static int start(struct running *r)
     forget_started_variables(r);
     buf_span(&r->started_variables, buf_all(&r->now.variables));
     arena_open(&arena, &cli_heap);
-    enum err e = r->o->command ? process_spawn(r->o->command, program_environment(r, &arena),
-                                               &r->child)
-                               : ERR_OK;
+    enum err e = r->o->command
+                     ? process_spawn(r->o->command, program_environment(r, &arena), &r->child)
+                     : ERR_OK;
     arena_close(&arena);
     r->started_ms = loop_clock_us() / 1000;
     if (e != ERR_OK) {
@@ -562,7 +556,13 @@ static void report_ignored_change(void *context)
     rendered_open(&next);
     /* Values from the encrypted cache have no hash to compare. */
     bool comparable = r->now.templates_hash || !r->now.has_secrets;
-    if (read_copy(r, &next, &list) == CONFMAN_OK && comparable) {
+    enum confman_code code;
+    do {
+        confman_list_free(list);
+        begin_reading(r, &next);
+        code = confman_copy_list(r->copy, NULL, &list);
+    } while (copy_has_moved(r));
+    if (code == CONFMAN_OK && comparable) {
         rendered_hash_configs(list, &next);
         if (next.templates_hash != r->now.templates_hash) {
             (void)!confman_report_restart(r->copy, next.revision, "its configs (--on-change none)");
@@ -660,7 +660,7 @@ static void on_copy(void *context, int fd, int events)
     r->offline = r->offline && !reconnected;
     if (reconnected)
         r->changes = -1;
-    if (confman_copy_changes(r->copy) != r->changes || r->rotation == ROTATION_DUE)
+    if (copy_has_moved(r) || r->rotation == ROTATION_DUE)
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + QUIET_MS);
 }
 

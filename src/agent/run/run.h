@@ -52,12 +52,13 @@ struct on_change {
 int run_check_options(const struct options *o, struct on_change *change);
 
 struct confman_answer;
+struct confman_copy;
 struct confman_list;
 struct confman;
 struct templates;
 
-/* The environment variables and files that are generated for the child process. They are rebuilt
- * from all configs and secrets, and compared with the previous result to detect a change. */
+/* The environment variables and files that are generated for the child process. They are compared
+ * with the previous result to detect a change. */
 struct rendered_output {
     struct buf variables; /* "NAME=value", each ended by NUL */
     struct buf files;     /* path, NUL, enum file_kind (1 byte), length (varint), value */
@@ -87,18 +88,21 @@ bool rendered_same(const struct rendered_output *a, const struct rendered_output
  * others, which exist for every config. */
 void list_stale_variables(const struct options *o, bool has_files, struct span before,
                           struct span after, struct buf *out);
-/* Adds the configs in `list` to `r`, as environment variables and files. Prints an error and
- * returns its exit status if a value is unresolved or invalid for a variable, or if a secret would
- * be stored on disk. */
-int render_configs(const struct options *o, const struct templates *templates,
-                   const struct confman_list *list, struct rendered_output *r);
 /* Sets templates_hash and values_hash. */
 void rendered_hash_configs(const struct confman_list *list, struct rendered_output *out);
-int render_secrets(const struct options *o, const struct templates *templates, struct confman *c,
-                   struct rendered_output *r);
-/* Call this after the other render functions. Prints an error and returns EXIT_USAGE if two
+
+/* A renderer turns configs into variables and files, and keeps them, so that a change costs only
+ * its own configs. Its functions print an error and return an exit status. */
+struct renderer *renderer_open(const struct options *o, const struct templates *templates);
+void renderer_close(struct renderer *r);
+/* These fail if a value is unresolved or invalid for a variable, or if a secret would be stored on
+ * disk. renderer_follow renders what has changed in the copy since its last call. */
+int renderer_put_all(struct renderer *r, const struct confman_list *list);
+int renderer_follow(struct renderer *r, struct confman_copy *copy, bool *unavailable);
+/* Fills `out` with the configs and the secrets of --secret, which it reads. Also fails if two
  * variables have the same name. */
-int render_end(const struct rendered_output *r);
+int renderer_finish(struct renderer *r, struct confman *c, struct rendered_output *out);
+
 /* True if the variable can decide which code a program runs, so that the author of a config must
  * not be able to set it (unsafe_env.c). */
 bool env_var_can_inject_code(const char *variable);

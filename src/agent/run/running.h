@@ -54,6 +54,7 @@ struct running {
     struct certificate *certificate; /* NULL without --certificate */
     struct files *files;
     struct templates *templates;
+    struct renderer *renderer;
     struct instances *instances;
     struct buf started_variables; /* the variables at the program's start */
     struct process_group group;

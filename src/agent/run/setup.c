@@ -171,6 +171,7 @@ int run_run(const struct options *o, struct arena *arena)
     int status = read_options(&r, arena);
     if (status != EXIT_DONE)
         return status;
+    r.renderer = renderer_open(o, r.templates);
     rendered_open(&r.now);
     rendered_open(&r.good);
     buf_open(&r.started_variables, &cli_heap);
@@ -191,6 +192,7 @@ int run_run(const struct options *o, struct arena *arena)
         (void)!confman_finish(r.copy, GOODBYE_MS);
     else if (r.leaving)
         (void)!confman_goodbye(r.copy, GOODBYE_MS);
+    renderer_close(r.renderer);
     rendered_close(&r.now);
     rendered_close(&r.good);
     buf_close_wiped(&r.started_variables);

@@ -1,0 +1,15 @@
+/* changed_keys: tells `confman run` which configs of a live copy have changed. The library does not
+ * export it. */
+#pragma once
+#include <stdbool.h>
+#include "base/buf.h"
+#include "libconfman/confman.h"
+
+struct part;
+
+/* Moves *mark, which is NULL at first, to the copy's current configs. Appends the keys that were
+ * added, changed or deleted in between, each with a NUL. Returns false if it has no mark to compare
+ * with, or if there are more than `max` such keys. */
+bool copy_list_changed_keys(struct confman_copy *copy, struct part **mark, size_t max,
+                            struct buf *keys);
+void copy_drop_mark(struct confman_copy *copy, struct part **mark); /* before closing the copy */
