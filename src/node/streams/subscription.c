@@ -177,13 +177,7 @@ void push_send_message(struct push_stream *s, enum push_server_type what, int64_
         buf_format(&b, "id: %lld\n", (long long)moves_on);
     buf_format(&b, "event: %s\ndata: ", push_message_type_name(what));
     buf_span(&b, head);
-    if (tail.len > KEEP_BYTES) { /* A large body is not worth copying to save two writes. */
-        call_send_text(s->call, buf_all(&b));
-        call_send_text(s->call, tail);
-        buf_reset(&b);
-    } else {
-        buf_span(&b, tail);
-    }
+    buf_span(&b, tail);
     buf_text(&b, "\n\n");
     call_send_text(s->call, buf_all(&b));
     buf_close(&b);
