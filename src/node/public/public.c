@@ -183,11 +183,18 @@ static void close(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    uint64_t epoch = flagsets_epoch(config_get_flag_cache(n));
+    struct visitors *all = n->state.visitors;
+    const struct flagsets *cache = config_get_flag_cache(n);
     (void)d;
-    if (epoch != n->state.visitors->epoch)
-        public_streams_check(n);
-    n->state.visitors->epoch = epoch;
+    /* A stream's key is in the list, unless the stream is about to be checked anyway. */
+    for (size_t i = 0; all->epoch != flagsets_epoch(cache) && i < all->key_list.n; i++) {
+        const struct public_key *k = all->key_list.items[i];
+        if (flagset_public_may_be_outdated(&k->flags, k->prefix, cache, all->epoch)) {
+            public_streams_check(n);
+            break;
+        }
+    }
+    all->epoch = flagsets_epoch(cache);
 }
 
 static void dropped(struct node *n)
