@@ -633,6 +633,15 @@ static bool needs_full(const struct flagrule_bundle *from, const struct flagrule
            (from->shared != to->shared && !span_equal(from->shared->json, to->shared->json));
 }
 
+static void write_end(const struct flagrule_bundle *to, bool is_last, struct buf *out)
+{
+    if (is_last)
+        buf_format(out, "],\"more\":false,\"digest\":\"%016llx\"",
+                   (unsigned long long)flagrule_digest(to));
+    else
+        buf_text(out, "],\"more\":true");
+}
+
 bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_bundle *to,
                      struct flagrule_cursor *c, struct buf *out)
 {
@@ -664,10 +673,6 @@ bool flagrule_encode(const struct flagrule_bundle *from, const struct flagrule_b
     }
     c->started = true;
     c->done = c->from == n_from && c->to == to->n;
-    if (c->done)
-        buf_format(out, "],\"more\":false,\"digest\":\"%016llx\"",
-                   (unsigned long long)flagrule_digest(to));
-    else
-        buf_text(out, "],\"more\":true");
+    write_end(to, c->done, out);
     return needed;
 }
