@@ -44,23 +44,26 @@ class Saver {
   #isClosed = false;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
+  /** It is taken with the change, because the file must not name a key that came later. */
+  #cache = /** @type {CacheFile} */ ({});
 
-  /** @param {() => Promise<void>} write never rejects */
+  /** @param {(cache: CacheFile) => Promise<void>} write never rejects */
   constructor(write) {
     this.#write = write;
   }
 
   /** Resolves when the file is written, or at once during a pause.
-   * @param {number} entries */
-  async save(entries) {
+   * @param {CacheFile} cache @param {number} entries */
+  async save(cache, entries) {
     const pause = Math.min(Math.floor(entries / ENTRIES_PER_STEP) * PAUSE_STEP_MS, PAUSE_MAX_MS);
     const left = this.#writtenAt + pause - performance.now();
-    this.saveIn(left);
+    this.saveIn(cache, left);
     if (left <= 0) await this.flush();
   }
 
-  /** @param {number} ms */
-  saveIn(ms) {
+  /** @param {CacheFile} cache @param {number} ms */
+  saveIn(cache, ms) {
+    this.#cache = cache;
     this.#timer ??= setTimeout(this.flush, Math.max(ms, 0)).unref();
     onExit(this.flush);
     if (this.#isClosed) void this.flush();
@@ -72,7 +75,7 @@ class Saver {
     clearTimeout(this.#timer);
     offExit(this.flush);
     [this.#timer, this.#writtenAt] = [undefined, performance.now()];
-    return (this.#writing = this.#writing.then(this.#write));
+    return (this.#writing = this.#writing.then(() => this.#write(this.#cache)));
   };
 
   close() {

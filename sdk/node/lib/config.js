@@ -44,8 +44,8 @@ class Config extends EventEmitter {
   #client;
   #stream;
   #allItems;
-  #saver = new Saver(() => writeCache(this.#cache, [...this.#running?.values() ?? []],
-    this.#revision).catch(this.#onError));
+  #saver = new Saver((cache) =>
+    writeCache(cache, [...this.#running?.values() ?? []], this.#revision).catch(this.#onError));
   #onError = (/** @type {ConfmanError} */ error) => this.#report(error);
 
   /**
@@ -147,6 +147,7 @@ class Config extends EventEmitter {
     if (this.#verdict && isDeepStrictEqual(before, this.#server.items)) {
       return this.#acknowledge(revision, this.#verdict);
     }
+    const secrets = this.#runningSecrets;
     let error, restart, refusal;
     try {
       await this.#apply(this.#server, revision);
@@ -163,7 +164,9 @@ class Config extends EventEmitter {
     }
     const { items, unresolved } = this.#server;
     if (this.#source.cacheFile && !refusal) {
-      await this.#saver.save(items.size);
+      await this.#saver.save(this.#cache, items.size);
+      // A rotated or deleted secret must not return after a crash.
+      if (!isDeepStrictEqual(secrets, this.#runningSecrets)) await this.#saver.flush();
     } else if (this.#source.cacheFile && unresolved.size) {
       await this.#saver.flush(); // a later write would bring the secrets back
       await dropWithdrawnSecrets(this.#cache, unresolved).catch(this.#onError);

@@ -44,7 +44,7 @@ class Flags extends EventEmitter {
   /** @type {WeakSet<Function>} */
   #failedHooks = new WeakSet();
   #restored = false;
-  #saver = new Saver(() => this.#write());
+  #saver = new Saver((cache) => this.#write(cache));
   #saveFailed = false;
   #sending = Promise.resolve();
   /** Whether something was evaluated since the process last ran out of work. */
@@ -72,7 +72,7 @@ class Flags extends EventEmitter {
     this.#cluster = cluster;
     this.#allItems = allItems;
     this.#remote = new Remote(cluster, (error) => this.#report(error), () => {
-      if (cluster.settings.cacheFile) this.#saver.saveIn(SAVE_DELAY_MS);
+      if (cluster.settings.cacheFile) this.#saver.saveIn(this.#cache, SAVE_DELAY_MS);
     });
     this.#stream = subscribe({
       kind: "flags",
@@ -366,17 +366,19 @@ class Flags extends EventEmitter {
   }
 
   async #save() {
-    if (this.#cluster.settings.cacheFile) await this.#saver.save(this.#set?.flags.size ?? 0);
+    const cache = this.#cache;
+    if (cache.path) await this.#saver.save(cache, this.#set?.flags.size ?? 0);
   }
 
-  async #write() {
+  /** @param {import("./cache").CacheFile} cache */
+  async #write(cache) {
     const set = this.#set && {
       environment: this.#environment,
       shared: this.#set.sharedForms,
       flags: [...this.#set.flags.values()].map(({ form }) => form),
     };
     try {
-      await writeFlagsCache(this.#cache, set, this.#remote.save());
+      await writeFlagsCache(cache, set, this.#remote.save());
       this.#saveFailed = false;
     } catch (error) {
       if (!this.#saveFailed) this.#report(/** @type {ConfmanError} */ (error));

@@ -4,6 +4,7 @@ const assert = require("node:assert/strict");
 const fs = require("node:fs");
 const { test } = require("node:test");
 const { Saver } = require("../lib/cache");
+const { Cluster } = require("../lib/cluster");
 const { Nest } = require("../lib/values");
 const { folder, scripted, view } = require("./scripted");
 
@@ -58,13 +59,46 @@ test("a tree equals the whole computation, whatever was done to the one before",
   }
 });
 
-test("a refused change stays out of the combined write", async (t) => {
+/** Returns a cache file whose first write is followed by a long pause, and its reader. */
+function slowCache(t) {
   const { save } = Saver.prototype;
-  t.mock.method(Saver.prototype, "save", function (entries) {
-    return fs.existsSync(cacheFile) ? this.saveIn(60000) : save.call(this, entries);
+  t.mock.method(Saver.prototype, "save", function (cache, entries) {
+    return fs.existsSync(cacheFile) ? this.saveIn(cache, 60000) : save.call(this, cache, entries);
   });
   const cacheFile = `${folder(t)}/cache`;
-  const read = () => JSON.parse(fs.readFileSync(cacheFile, "utf8"));
+  return { cacheFile, read: () => JSON.parse(fs.readFileSync(cacheFile, "utf8")) };
+}
+
+test("a rotated or deleted secret is written before the acknowledgement", async (t) => {
+  const { cacheFile, read } = slowCache(t);
+  const secret = (revision, fields) =>
+    ({ ...view(revision, {}), configs: [{ key: "app/s", ...fields }] });
+  const first = secret(1, { secret: true, value: "old" });
+  const script = await scripted(t, first, { options: { cacheFile } });
+  await script.client.load("app/");
+  await script.nextPost();
+  for (const message of [secret(2, { secret: true, value: "new" }), secret(3, { deleted: true })]) {
+    script.send(message);
+    await script.nextPost();
+    assert.equal(read().revision, message.revision);
+  }
+});
+
+test("a combined write does not name a later key", async (t) => {
+  const { cacheFile, read } = slowCache(t);
+  let label = "key:app--staging";
+  t.mock.method(Cluster.prototype, "environmentLabel", () => label);
+  const script = await scripted(t, view(1, { "app/n": 1 }), { options: { cacheFile } });
+  const config = await script.client.load("app/");
+  script.send(view(2, { "app/n": 2 }));
+  for (let i = 0; i < 2; i++) await script.nextPost();
+  label = "key:app--prod";
+  await config.close();
+  assert.deepEqual([read().revision, read().environment], [2, "key:app--staging"]);
+});
+
+test("a refused change stays out of the combined write", async (t) => {
+  const { cacheFile, read } = slowCache(t);
   const script = await scripted(t, view(1, { "app/n": 1 }), { options: { cacheFile } });
   const config = await script.client.on("error", () => {}).load("app/", ({ n }) => n || undefined);
   for (const [revision, n] of [[2, 2], [3, 3], [4, 0]]) script.send(view(revision, { "app/n": n }));
@@ -82,8 +116,8 @@ test("the writes of a large file are combined, and the last follows without a cl
   await new Promise((resolve) => {
     let value = 0;
     const saver = new Saver(async () => written.push(value) === 2 && resolve());
-    saver.save(200).then(async () => {
-      while (++value < 100) await saver.save(200);
+    saver.save({}, 200).then(async () => {
+      while (++value < 100) await saver.save({}, 200);
     });
   });
   assert.deepEqual(written, [0, 100]);

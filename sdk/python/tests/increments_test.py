@@ -7,7 +7,7 @@ from unittest import mock
 
 import confman
 from confman._binding import Tree
-from confman._cache import CacheFile
+from confman._cache import CacheFile, Owner
 from confman._rules import Flag, FlagSet, parse_flags
 
 from scripted import SECONDS, WELCOME, Case, flag, flags, view
@@ -95,6 +95,35 @@ class IncrementsTest(Case):
         stored = json.loads(path.read_text())
         self.assertEqual((stored["revision"], stored["configs"][-1]["value"], write.call_count),
                          (4, 4, 2))
+
+    def load_with_long_pauses(self, path, first):
+        self.enterContext(mock.patch.multiple("confman._cache", _PAUSE_STEP_S=SECONDS,
+                                              _PAUSE_MAX_S=SECONDS))
+        send = self.open_script(WELCOME, first)
+        config = self.client.config("app/", dict, cache_file=path)
+        self.posts(1)
+        return config, send
+
+    def test_rotated_or_deleted_secret_is_written_before_the_acknowledgement(self):
+        path = self.folder() / "cache"
+        _, send = self.load_with_long_pauses(path, view(1, secret=["s"], s="old", **MANY))
+        for message in (view(2, False, secret=["s"], s="new"),
+                        {**view(3, False), "configs": [{"key": "app/s", "deleted": True}]}):
+            send(message)
+            self.posts(1)
+            self.assertEqual(json.loads(path.read_text())["revision"], message["revision"])
+
+    def test_combined_write_does_not_name_a_later_key(self):
+        path = self.folder() / "cache"
+        owner = self.enterContext(mock.patch("confman._subscription.Session.owner",
+                                             return_value=Owner("key:app--staging")))
+        config, send = self.load_with_long_pauses(path, view(1, **MANY))
+        send(view(2, False, n=2))
+        self.posts(1)
+        owner.return_value = Owner("key:app--prod")
+        config.close()
+        stored = json.loads(path.read_text())
+        self.assertEqual((stored["revision"], stored["environment"]), (2, "key:app--staging"))
 
     def test_combined_write_follows_without_a_close(self):
         path = self.folder() / "flags"

@@ -102,10 +102,17 @@ class CacheFile:
                  cipher: Cipher | None = None) -> None:
         self.path = os.path.abspath(path)
         self._owner, self._what, self._cipher = owner, what, cipher
+        self._author: Owner | None = None
+
+    def prepare(self) -> Owner:
+        """Keeps a delayed write from naming a key that came after its content."""
+        self._author = self._owner()
+        return self._author
 
     def write(self, content: Mapping[str, Any], **lists: Iterable[str]) -> None:
         """`lists` has further members, whose elements are JSON already."""
-        owner = {name: value for name, value in self._owner()._asdict().items() if value}
+        author = self._author or self._owner()
+        owner = {name: value for name, value in author._asdict().items() if value}
         head = json.dumps({"format": _FORMAT, "prefix": None, **owner, **content})[1:-1]
         rest = [head.encode()]      # Each copy of a large file would cost as much as its checksum.
         for member, texts in lists.items():
@@ -192,13 +199,17 @@ class ConfigCache:
         self.path, self.has_key = self._plain.path, cipher is not None
         self._secrets = CacheFile(self.path + ".secrets", owner, "configs", cipher)
         self._owner, self._prefix = owner, prefix
-        self._revision = 0
+        self._head: dict[str, Any] = {}
         # The JSON of each config in the plain file, and of those that differ in the encrypted one.
         self._texts, self._secret_texts = dict[str, str](), dict[str, str]()
 
-    def update(self, revision: int, items: Mapping[str, Item], keys: Collection[str]) -> None:
-        """Prepares the next write. Only these keys have changed since the last call."""
-        self._revision = revision
+    def update(self, revision: int, items: Mapping[str, Item], keys: Collection[str]) -> bool:
+        """Prepares the next write. Only these keys have changed since the last call. Returns
+        whether a secret has changed."""
+        self._secrets.prepare()
+        self._head = {"prefix": resolve_prefix(self._prefix, self._plain.prepare().project),
+                      "revision": revision}
+        secrets = {key: self._secret_texts.get(key) for key in keys}
         for key in sorted(keys):
             self._secret_texts.pop(key, None)
             if not (item := items.get(key)):
@@ -207,11 +218,11 @@ class ConfigCache:
             if item.get("secret"):
                 self._secret_texts[key], item = json.dumps(item), {"key": key, "secret": True}
             self._texts[key] = json.dumps(item)
+        return any(self._secret_texts.get(key) != text for key, text in secrets.items())
 
     def write(self) -> None:
         """The encrypted file is replaced or removed first, so it is never the older one."""
-        head = {"prefix": resolve_prefix(self._prefix, self._owner().project),
-                "revision": self._revision}
+        head = self._head
         try:
             if self.has_key and self._secret_texts:
                 self._secrets.write(head, configs=(self._texts | self._secret_texts).values())

@@ -96,12 +96,13 @@ class Config(Subscription, Generic[T]):
             return
         if warning := message.get("warning"):
             report(self._on_error, ConfmanError(warning))
-        served = self._served
-        if message["full"] or served.prefix != self._prefix:
-            self._touched.update(self._running)
-            self._served = Tree(self._prefix, () if message["full"] else served.items.values())
-        self._touched.update(item["key"] for item in message["configs"])
-        self._served.update(message["configs"])
+        with self._lock:    # Another thread may be starting from the cache file.
+            served = self._served
+            if message["full"] or served.prefix != self._prefix:
+                self._touched.update(self._running)
+                self._served = Tree(self._prefix, () if message["full"] else served.items.values())
+            self._touched.update(item["key"] for item in message["configs"])
+            self._served.update(message["configs"])
         self._lost_at = None
         try:
             fields = self._accept(message["revision"])
@@ -128,8 +129,10 @@ class Config(Subscription, Generic[T]):
         if not self._refusal:
             if self._cache:
                 with self._saver.lock:
-                    self._cache.update(revision, self._running, self._touched)
+                    is_urgent = self._cache.update(revision, self._running, self._touched)
                 self._saver.save(len(self._running))
+                if is_urgent:   # A rotated or deleted secret must not return after a crash.
+                    self._saver.flush()
             self._touched = set()
         elif self._cache and self._served.unresolved:
             self._saver.flush()     # A later write would bring the secrets back.

@@ -236,6 +236,7 @@ class FlagSubscription(Subscription):
 
     def _save(self) -> None:
         if self.cache:
+            self.cache.prepare()
             self._saver.save(len(local.flags.base) if (local := self.local) else 0)
 
     def _write_cache(self) -> None:
@@ -260,8 +261,8 @@ class FlagSubscription(Subscription):
     def _finish(self, orderly: bool) -> None:
         atexit.unregister(self._finish)
         self._ended.set()
+        self._saver.close()     # first, because an exiting interpreter may refuse to start a timer
         if self.remote.unsaved:
             self._save()
-        self._saver.close()
         if orderly or not self._offline:    # An outage must not delay an exit.
             self.usage.report()
