@@ -335,10 +335,19 @@ soak: all
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
 	@tools/deps.sh bench
+	@tools/clients.sh bench
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/perf build/release/subscribers \
 		build/release/askers build/release/bare_push build/release/driver
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 ifndef AGAINST
+	@tests/py tests/perf/valkey.py
+	@tests/py tests/perf/nodes.py
+	@tests/py tests/perf/burst.py
+	@tests/py tests/perf/views.py
+	@tests/py tests/perf/flag_readers.py
+	@tests/py tests/perf/command_line.py
+	@tests/py tests/perf/vault_work.py
+	@tests/py tests/perf/features.py
 	@tests/py tests/delivery/push.py --measure
 	@tests/py tests/perf/fleet.py
 	@tests/py tests/perf/fleet.py --plain
