@@ -2,6 +2,7 @@
 #include "base/test.h"
 #include "node/call/call_int.h"
 #include <stdlib.h>
+#include <unistd.h>
 
 enum { CHEAP_US = 1000, COSTLY_US = 40000, VERY_COSTLY_US = 5000000 };
 
@@ -55,5 +56,49 @@ TEST(cooldown_is_neither_extended_nor_restarted_before_postponed_calls_run)
     EXPECT(!cooldown_start_if_costly(&second, VERY_COSTLY_US));
     EXPECT(cooldown_end_if_expired(n));
     EXPECT(!cooldown_delays_call(&first) && !cooldown_delays_call(&second));
+    close_node(n);
+}
+
+enum { USERS = 2, CALLS_PER_USER = 3, CALLS = USERS * CALLS_PER_USER };
+
+static uint16_t resumed_classes[CALLS];
+static size_t n_resumed;
+
+static void run_for_long(struct call *call, enum err e)
+{
+    enum { CLOCK_RESOLUTION_US = 10000 };
+    (void)e;
+    resumed_classes[n_resumed++] = call->cost_class;
+    usleep(COSTLY_US + CLOCK_RESOLUTION_US);
+}
+
+TEST(cooldown_lets_users_with_costly_calls_take_turns)
+{
+    struct node *n = open_node();
+    struct serve *s = n->state.serve;
+    struct span users[USERS] = { SPAN("ann"), SPAN("bob") };
+    struct conn *conns = calloc(CALLS, sizeof(*conns));
+    struct call *calls = calloc(CALLS, sizeof(*calls));
+    s->net = net_open(&(struct net_options){
+        .loop = n->loop, .alloc = &n->alloc, .pool = &n->alloc, .params = &n->params });
+    for (size_t i = 0; i < CALLS; i++) {
+        conns[i].node = calls[i].node = n;
+        calls[i].conn = &conns[i];
+        calls[i].caller.owner = &users[i / CALLS_PER_USER];
+        calls[i].cost_class = (uint16_t)(1 + i / CALLS_PER_USER);
+        (void)cooldown_start_if_costly(&calls[i], COSTLY_US);
+        call_enqueue_for_fair_scheduling(&calls[i], run_for_long, ERR_OK);
+    }
+    for (n_resumed = 0; n_resumed < CALLS;) {
+        if (!call_resume_postponed_calls_step(n))
+            fire_timer(n);
+        call_reset_loop_iteration_time_budget(n);
+    }
+    for (size_t i = 1; i < CALLS; i++)
+        EXPECT(resumed_classes[i] != resumed_classes[i - 1]);
+    net_shut_down(s->net);
+    net_close(s->net);
+    free(calls);
+    free(conns);
     close_node(n);
 }

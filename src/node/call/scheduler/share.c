@@ -186,6 +186,23 @@ static void drop_empty_queues(struct share_round *r)
     }
 }
 
+/* Moves the call's queues to the end of every round. Its turn has done so in only one, and the
+ * others would put the same caller first again after each cooldown. */
+static void let_others_go_first(struct share *s, const struct postponed *p)
+{
+    for (int order = 0; order < SHARE_ORDERS; order++) {
+        struct share_round *r = &s->rounds[order];
+        struct share_queue *q = &r->queues[p->places[order].queue], **at = &r->first;
+        CHECK(q->in_round);
+        if (q == r->last)
+            continue;
+        while (*at != q)
+            at = &(*at)->next;
+        *at = q->next;
+        append_queue(r, q);
+    }
+}
+
 /* The connections were set aside in the order of their turns, and return in that order. */
 static void requeue_after_cooldown(struct share *s)
 {
@@ -280,7 +297,8 @@ static void take_turn(struct share *s, struct conn *c)
         return;
     int64_t began_us = loop_coarse_clock_us();
     p.resume(p.call, p.e);
-    call_end_turn(p.call, began_us);
+    if (cooldown_start_if_costly(p.call, loop_coarse_clock_us() - began_us))
+        let_others_go_first(s, &p);
     conn_close_if_half_closed_and_waiting(c);
 }
 
