@@ -166,27 +166,34 @@ static int64_t newest_seen(const struct confman_copy *copy)
     return revision;
 }
 
-/* configs: made anew, or NULL when only flags may have changed. If the server is `sealed`, the
- * copy's secrets are unconfirmed, so unchanged values are not acknowledged. */
-static void publish(struct confman_copy *copy, struct part *configs, bool sealed)
+/* Returns the flags after those that have arrived, or NULL if none of them differs. */
+static struct part *take_changed_flags(struct confman_copy *copy, int64_t revision)
 {
-    struct confman *c = copy->client;
-    struct part *flags = NULL, *old[2] = { NULL, NULL };
-    int64_t revision = newest_seen(copy);
-    memcpy(copy->shown, copy->seen, sizeof(copy->shown));
+    struct part *flags = NULL;
     if (copy->flags_loaded)
         flags = part_flags(copy->known.items, copy->known.n, copy->shared, revision);
     else if (copy->known.n)
         flags = part_change_flags(copy->flags, copy->known.items, copy->known.n, revision);
     copy_clear_known(copy);
+    if (!flags || !same_flags(copy->flags, flags))
+        return flags;
+    part_close(flags);
+    return NULL;
+}
+
+/* configs: made anew, or NULL when only flags may have changed. If the server is `sealed`, the
+ * copy's secrets are unconfirmed, so unchanged values are not acknowledged. */
+static void publish(struct confman_copy *copy, struct part *configs, bool sealed)
+{
+    struct confman *c = copy->client;
+    struct part *old[2] = { NULL, NULL };
+    int64_t revision = newest_seen(copy);
+    memcpy(copy->shown, copy->seen, sizeof(copy->shown));
+    struct part *flags = take_changed_flags(copy, revision);
     copy->received_at = 0;
     if (configs && same_configs(copy->configs, configs)) {
         part_close(configs);
         configs = NULL;
-    }
-    if (flags && same_flags(copy->flags, flags)) {
-        part_close(flags);
-        flags = NULL;
     }
     bool news = configs || flags || has_followed_rotation(copy);
     bool uncertain = named_secret_may_have_changed(copy);
