@@ -330,7 +330,7 @@ class Api:
         if method == "GET" and route in self.lists:
             require(any(line.startswith("list: ") for line in block.lines), "list: is missing")
             implied = ["page_size", "page_token", self.lists[route][2], *implied]
-            if self.lists[route][1]:
+            if self.lists[route][1].split(" ")[0] in ("name", "key", "."):
                 implied.append("name_prefix")
         own = {one.get("name") for one in op["parameters"]}
         op["parameters"] += [ref("parameters", one) for one in implied if one and one not in own]

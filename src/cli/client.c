@@ -686,6 +686,7 @@ bool client_give_up_basic(struct client *c)
     basic_was_refused = true;
     c->tries_basic = c->proven = false;
     buf_reset(&c->token);
+    client_clear_response(c); /* If the login fails, the caller must not report this one too. */
     return true;
 }
 

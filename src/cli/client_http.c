@@ -88,6 +88,7 @@ static int exchange(struct client *c, const char *method, const char *path, stru
                     struct span *answer)
 {
     int status = begin_http(c, method, path, !body.len);
+    *answer = SPAN("");
     c->sent_write = status == EXIT_DONE && strcmp(method, "GET") != 0 &&
                     !strstr(path, "dry_run=") && !dry_run_is_active();
     if (status != EXIT_DONE)

@@ -750,24 +750,31 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
     return !there ? CONFMAN_NOT_FOUND : *out ? CONFMAN_OK : CONFMAN_NO_MEMORY;
 }
 
+enum confman_code copy_list_at_mark(const struct part *mark, const char *prefix,
+                                    struct confman_list **out)
+{
+    *out = NULL;
+    if (!mark)
+        return CONFMAN_UNAVAILABLE;
+    struct span start = prefix ? span_text(prefix) : SPAN_NONE;
+    size_t from = part_place(mark, start), to = from;
+    while (to < mark->n && span_starts(*mark->entries[to].name, start))
+        to++;
+    struct item *items = part_items(mark, from, to);
+    bool ok = items && config_list(items, to - from, mark->revision, out);
+    free(items);
+    return ok ? CONFMAN_OK : CONFMAN_NO_MEMORY;
+}
+
 enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefix,
                                     struct confman_list **out)
 {
     if (!copy || !out)
         return CONFMAN_MISUSE;
-    *out = NULL;
     struct part *p = hold_configs(copy);
-    if (!p)
-        return CONFMAN_UNAVAILABLE;
-    struct span start = prefix ? span_text(prefix) : SPAN_NONE;
-    size_t from = part_place(p, start), to = from;
-    while (to < p->n && span_starts(*p->entries[to].name, start))
-        to++;
-    struct item *items = part_items(p, from, to);
-    bool ok = items && config_list(items, to - from, p->revision, out);
-    free(items);
+    enum confman_code code = copy_list_at_mark(p, prefix, out);
     copy_release(copy, p);
-    return ok ? CONFMAN_OK : CONFMAN_NO_MEMORY;
+    return code;
 }
 
 void copy_drop_mark(struct confman_copy *copy, struct part **mark)

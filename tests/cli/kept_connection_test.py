@@ -90,7 +90,7 @@ class InAProject(ProjectTest):
         add_user(self.root, "forgetful")
         before = counters(self.root, "logins_failed")[0]
         _, output = self.traffic("config", "set", "c", "1", *IN_DEV, user="forgetful:no", status=1)
-        self.assertIn("invalid user ID or password", output)
+        self.assertEqual(output.count("invalid user ID or password"), 1, output)
         self.assertEqual(counters(self.root, "logins_failed")[0] - before, 1)
 
     def test_a_write_whose_connection_breaks_is_not_repeated(self):

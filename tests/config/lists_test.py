@@ -90,6 +90,31 @@ class PagingTest(unittest.TestCase):
         for path in EMPTY.values():
             self.assertEqual(self.pages(path.format(**rollout) + "?", 1), [[]], path)
 
+    def test_locks_of_one_project(self):
+        with Node() as node:
+            node.rest.put("projects/shop", dict(environments=["dev", "prod"]))
+            locks = [(environment, name) for environment in ("dev", "prod") for name in "ab"]
+            for environment, name in locks:
+                node.rest.post(f"locks/{name}:acquire?project=shop&environment={environment}",
+                               dict(id="0123456789abcdef", ttl_ms=600000))
+            listed, token = [], ""
+            while token is not None:
+                page = node.rest.get("locks?page_size=1&page_token=" + token)
+                listed += [(lock["environment"], lock["name"]) for lock in page["items"]]
+                token = page.get("next_page_token")
+            self.assertEqual(listed, locks)
+
+    def test_a_name_prefix_selects_by_name_or_is_refused(self):
+        for route, (path, field) in LISTS.items():
+            if route in ("FLAGS", "SECRETS", "USERS", "PROJECTS"):
+                names = sorted(map(identify, self.get(path)[field]))
+                prefix = names[0]
+                pages = self.pages(f"{path}&name_prefix={prefix}", 1)
+                self.assertEqual([list(map(identify, page)) for page in pages],
+                                 [[name] for name in names if name.startswith(prefix)], route)
+        for path in "locks", "rotations", "quotas", "certificates":
+            self.get(path + "?page_size=1&name_prefix=a", 400)
+
     def test_the_items_are_not_sent_twice(self):
         page = self.get("flags?page_size=1")
         self.assertEqual(set(page) - {"$evaluators"}, {"items", "revision", "next_page_token"})

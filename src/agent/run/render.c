@@ -478,7 +478,7 @@ int renderer_put_all(struct renderer *r, const struct confman_list *list)
 static int read_configs(struct renderer *r, const char *key)
 {
     struct confman_list *list;
-    enum confman_code code = confman_copy_list(r->copy, key, &list);
+    enum confman_code code = copy_list_at_mark(r->mark, key, &list);
     if (code != CONFMAN_OK)
         return cli_error(EXIT_UNREACHABLE, "run: %s", confman_code_name(code));
     bool exists = key && list->count && strcmp(list->configs[0]->key, key) == 0;

@@ -32,6 +32,13 @@ static bool has_own_tokens(const struct list *l)
     return strcmp(l->cursor, "page_token") == 0;
 }
 
+/* Only such a list takes name_prefix, which selects a range of its keys. */
+static bool is_sorted_by_name(const struct list *l)
+{
+    struct span first = span_of(l->key, strcspn(l->key, " "));
+    return span_is(first, "name") || span_is(first, "key") || span_is(first, ".");
+}
+
 static bool decode_token(struct span token, struct arena *arena, struct span *out)
 {
     struct buf b;
@@ -99,7 +106,7 @@ enum err rest_convert_paging_params(struct http_request *http, struct arena *are
     if (p->has_after && !decode_token(token, arena, &p->after))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "page_token must be the next_page_token of the previous page");
-    if (*l->key && query_remove_param(&http->query, "name_prefix", arena, &prefix) &&
+    if (is_sorted_by_name(l) && query_remove_param(&http->query, "name_prefix", arena, &prefix) &&
         http_decode(prefix, true, arena, &p->name_prefix) != ERR_OK)
         return http_refuse(detail, ERR_BAD_REQUEST, "a percent escape in the query is not valid");
     http->query = translate_query(http->query, p, call->route, arena);
@@ -184,14 +191,19 @@ static struct span key_of(struct span item, const char *fields, struct arena *ar
     struct span first = text_of(find_field(item, span_of(fields, len)), arena);
     if (!fields[len])
         return first;
-    struct span second = text_of(find_field(item, span_text(fields + len + 1)), arena);
-    return ARENA_JOIN(arena, first, SPAN("\0"), second);
+    struct span others = key_of(item, fields + len + 1, arena);
+    return ARENA_JOIN(arena, first, SPAN("\0"), others);
 }
 
 static bool is_wanted(const struct rest_page *page, struct span key)
 {
     return span_starts(key, page->name_prefix) &&
            (!page->has_after || span_compare(key, page->after) > 0);
+}
+
+static bool is_past_prefix(const struct rest_page *page, struct span key)
+{
+    return !span_starts(key, page->name_prefix) && span_compare(key, page->name_prefix) > 0;
 }
 
 /* Inserts an item into the sorted array `items`. Of the items that sort after the page token, the
@@ -277,7 +289,7 @@ const struct http_answer *rest_convert_to_paged_response(const struct rest_call 
     for (struct span rest = inside(a->body, '{'); rest.len;) {
         struct span name = inside(take_value(&rest), '"'), value = take_value(&rest);
         bool is_next = span_is(name, l->next);
-        if (is_next && !token.len)
+        if (is_next && !token.len && !is_past_prefix(call->page, text_of(value, arena)))
             token = has_own_tokens(l) ? text_of(value, arena)
                                       : encode_token(text_of(value, arena), arena);
         /* Skip the route's original list and cursor fields, because "items" and "next_page_token"
