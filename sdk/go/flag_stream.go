@@ -209,12 +209,13 @@ func (f *Flags) read() (*flagSet, error) {
 
 func (f *Flags) save() {
 	if set := f.set.Load(); set != nil && f.stream.cacheFile != "" {
-		f.stream.saver.submit(set.flags.size, f.write)
+		file := f.cache() // a delayed write must not name a key that came after its flags
+		f.stream.saver.submit(set.flags.size, func() error { return f.write(file) })
 	}
 }
 
-func (f *Flags) write() error {
-	set, file := f.set.Load(), f.cache()
+func (f *Flags) write(file cacheFile) error {
+	set := f.set.Load()
 	content := flagsContent{file.header(), *set, []flagSource{}, f.kept.all()}
 	for _, name := range set.names() {
 		content.Flags = append(content.Flags, set.flags.get(name).source)

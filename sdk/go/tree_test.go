@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 )
 
 // nestAll is the model of node.nest. The items are sorted by key, so a longer key is merged into
@@ -171,4 +172,17 @@ func TestDigestIsLeftOutForAnOlderMember(t *testing.T) {
 	})
 	client.Flags(background)
 	equal(t, []string{<-digests, <-digests, <-digests}, []string{"", "d", ""})
+}
+
+func TestDelayedWriteOfFlagsDoesNotNameALaterKey(t *testing.T) {
+	cache := filepath.Join(t.TempDir(), "cache")
+	client := &Client{options: Options{CacheFile: cache, Token: "cmk_app--staging_x"}}
+	f := &Flags{client: client, stream: &stream{cacheFile: cache}}
+	f.stream.saver.notBefore = time.Now().Add(time.Hour)
+	f.set.Store(&flagSet{})
+	f.save()
+	client.options.Token = "cmk_app--prod_x"
+	f.stream.saver.flush()
+	_, err := f.read()
+	fails(t, err, `it is for environment "key:app--staging"`)
 }
