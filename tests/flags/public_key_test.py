@@ -180,6 +180,18 @@ class PublicKey(ProjectTest):
             change()
             self.assertEqual(events.next(), REFETCH)
 
+    def test_a_flag_is_written_after_a_rotated_key_was_refused(self) -> None:
+        """The refusal frees the key's list of flags, so ASan notices if the write reads it."""
+        self.put("base", percentage=100)
+        self.put("cart", percentage=100, metadata=PUBLIC,
+                 prerequisites=[dict(flag=self.name + ".base", variant="on")])
+        self.assertEqual(self.values(targetingKey="ann"), dict(cart=True))
+        new = self.cli("owner", "project", "key", "rotate", "public-dev", "--yes").stdout.strip()
+        self.page.expect(401, "POST", ALL)
+        self.shop.rest["developer"].put("flags/shop.other?environment=dev", dict(percentage=1))
+        self.page = self.page.using(token=new)
+        self.assertEqual(self.values(targetingKey="ann"), dict(cart=True))
+
     def test_stream_follows_segments_and_schedules(self) -> None:
         self.cli("developer", "segment", "set", "staff", "--users", "ann", "-e", "dev")
         self.cli("developer", "flag", "set", "cart", "--rule", "segment staff", "--public",

@@ -38,6 +38,7 @@ static void load(struct public_key *k, struct span name, const struct kv_version
     k->prefix = ARENA_JOIN(&k->arena, project_of_key_account(name), SPAN("."));
     k->revision = record->mod_revision;
     k->generation = 0;
+    k->flags = (struct flagset_public){ .n = 0 };
     if (account_read(kv_value(record), &k->arena, &k->account) != ERR_OK)
         k->account = (struct account){ .n = 0 };
 }
