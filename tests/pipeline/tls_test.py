@@ -119,18 +119,24 @@ class ResumptionTest(unittest.TestCase):
         node.cert, node.key, node.shows_certificate = cert, key, True
         return self.enterContext(node)
 
-    def resumes(self, first, second, version=ssl.TLSVersion.TLSv1_3):
-        context = ssl.create_default_context(cafile=first.cert)
-        context.load_verify_locations(second.cert)
-        context.load_cert_chain(first.cert, first.key)
-        context.maximum_version, session, reused = version, None, []
-        for node in first, first, second:
-            with socket.create_connection(("127.0.0.1", node.port), 60) as raw:
+    def connect(self, context, *ports):
+        """Returns for each port whether it resumed the session of the one before."""
+        session, reused = None, []
+        for port in ports:
+            with socket.create_connection(("127.0.0.1", port), 60) as raw:
                 with context.wrap_socket(raw, server_hostname="localhost", session=session) as s:
                     s.sendall(b"GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n")
                     self.assertIn(b" 200 ", s.recv(4096))
                     session = s.session
                     reused.append(s.session_reused)
+        return reused
+
+    def resumes(self, first, second, version=ssl.TLSVersion.TLSv1_3):
+        context = ssl.create_default_context(cafile=first.cert)
+        context.load_verify_locations(second.cert)
+        context.load_cert_chain(first.cert, first.key)
+        context.maximum_version = version
+        reused = self.connect(context, first.port, first.port, second.port)
         self.assertEqual(reused[:2], [False, True])
         return reused[2]
 
@@ -143,6 +149,17 @@ class ResumptionTest(unittest.TestCase):
         self.assertTrue(self.resumes(first, second))
         self.assertFalse(self.resumes(first, second, ssl.TLSVersion.TLSv1_2))
         self.assertFalse(self.resumes(first, self.serve(*self.certificate())))
+
+    def test_not_after_the_servers_certificate_has_expired(self):
+        node, port = Node(), free_port()
+        both = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "both.pem")
+        Signer("ca").client(both, -1)
+        node.args += ["--listen", "http://%s,https://127.0.0.1:%d" % (node.endpoint, port),
+                      "--cert-file", both, "--key-file", both]
+        context = ssl.create_default_context()
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        with node:
+            self.assertEqual(self.connect(context, port, port), [False, False])
 
     def test_never_in_place_of_a_client_certificate(self):
         cert, key = self.certificate()

@@ -150,6 +150,13 @@ static int write_ticket(SSL *ssl, void *context)
     return stored;
 }
 
+/* A client that resumes does not see the certificate, and would never notice that it has expired. */
+static bool own_certificate_has_expired(const SSL *ssl)
+{
+    const X509 *own = SSL_get_certificate(ssl);
+    return own && X509_cmp_current_time(X509_get0_notAfter(own)) <= 0;
+}
+
 static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsigned char *name,
                                      size_t name_len, SSL_TICKET_STATUS status, void *context)
 {
@@ -162,7 +169,7 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len >= sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
     /* Use <=, because OpenSSL too treats a certificate as expired when the time equals notAfter. */
-    if (!good || ends <= time(NULL))
+    if (!good || ends <= time(NULL) || own_certificate_has_expired(ssl))
         return SSL_TICKET_RETURN_IGNORE_RENEW; /* forces a full handshake */
     return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
 }
