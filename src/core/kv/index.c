@@ -9,7 +9,6 @@
 #include "core/kv/kv_int.h"
 #include "base/hash.h"
 #include "core/kv/key_id.h"
-#include "core/kv/prefetch.h"
 
 enum {
     SEGMENT_KEYS = 512, /* on the average, before another one is made */

@@ -540,5 +540,8 @@ uint32_t kv_hashing_close(struct kv_hashing *hashing);
 enum { KV_PREFETCH_KEYS_MAX = 16 };
 
 void kv_prefetch_for_get(const struct kv *kv, struct span key);
+/* Unlike kv_prefetch_for_get, it waits for the keys, in order to find their newest versions. It
+ * takes at most KV_PREFETCH_KEYS_MAX keys. */
+void kv_prefetch_for_gets(const struct kv *kv, const struct span *keys, size_t n);
 /* Takes several keys, so that their cache misses overlap. */
 void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n);

@@ -4,7 +4,6 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "io/process/process.h"
-#include "node/net/input.h"
 #include "node/net/net_thread.h"
 
 enum { THREADS_FROM_PROCESSORS = 4, THREADS_DEFAULT_MAX = 8 };

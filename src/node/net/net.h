@@ -164,6 +164,8 @@ bool net_flush(struct net *net);
 /* True if output was sent recently: either by the last net_flush itself, or by a network thread
  * that reported it between the last two flushes. */
 bool net_did_last_flush_send_data(const struct net *net);
+/* True if the core thread has used up this loop iteration's time for input, so more may wait. */
+bool net_has_unread_input(const struct net *net);
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
 void net_shut_down(struct net *net); /* closes all connections and joins all threads */

@@ -2,7 +2,6 @@
  * node/net handles the socket and its protocol. */
 #include "node/call/call_int.h"
 #include "base/check.h"
-#include "core/kv/prefetch.h"
 #include "io/process/process.h"
 
 /* ---- lifecycle ---- */

@@ -16,7 +16,6 @@
  * After a costly request, similar requests also wait for the end of a cooldown (cooldown.c). */
 #include "base/check.h"
 #include "node/call/call_int.h"
-#include "node/net/input.h"
 
 enum {
     /* The time that one iteration may spend on requests. It is much longer than an iteration with
