@@ -82,7 +82,7 @@ internal static class ClientTests
 
     public static void WritesOfALargeCacheAreCombined()
     {
-        var saver = new Saver();
+        var saver = new Saver(new(null, null, new Credentials(null)));
         List<int> written = [];
         foreach (int i in Enumerable.Range(0, 100))
         {

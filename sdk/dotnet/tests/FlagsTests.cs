@@ -121,6 +121,31 @@ internal static class FlagsTests
         }
     }
 
+    public static async Task DelayedWriteDoesNotNameALaterKey()
+    {
+        using var server = new ScriptedServer();
+        string token = "cmk_app--staging_x";
+        server.SetRule("f", """["remote", "one"]""");
+        await using (var client = server.Connect(options => (options.CacheFile, options.TokenFile) =
+            (server.PathOf("cache"), WriteToken())))
+        {
+            var flags = await client.GetFlagsAsync();
+            token = "cmk_app--prod_x";
+            WriteToken();
+            server.Script = path => path != Ofrep ? (503, new { })
+                : server.Requests.Last().Header == "Bearer " + token ? (200, new { value = true })
+                : (401, new { });
+            Equal(flags.IsEnabled("f"), true); // The kept result makes a write due.
+        }
+        Has(await File.ReadAllTextAsync(server.PathOf("cache.flags")), "key:app--staging");
+
+        string WriteToken()
+        {
+            File.WriteAllText(server.PathOf("token"), token);
+            return server.PathOf("token");
+        }
+    }
+
     public static async Task ProxyWithoutBackendIsAnOutage()
     {
         using var server = new ScriptedServer();

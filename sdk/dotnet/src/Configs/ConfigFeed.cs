@@ -15,7 +15,7 @@ namespace Confman;
 internal sealed class ConfigFeed : Subscription
 {
     private readonly SemaphoreSlim _turn = new(1);
-    private readonly Saver _saver = new();
+    private readonly Saver _saver;
     private readonly HashSet<string> _changedSinceBuilt = [];
     private readonly string _prefix;
     private readonly Action<ConfigSet> _apply;
@@ -44,6 +44,7 @@ internal sealed class ConfigFeed : Subscription
         : base(client, "view", Describe(client.Settings.Owner, prefix))
     {
         (_prefix, Slot, _apply, _isHeld) = (prefix, slot, apply, isHeld);
+        _saver = new(Settings.Owner);
         if (Settings.CacheFile is { } path)
         {
             string hash = Convert.ToHexStringLower(SHA256.HashData(Encoding.UTF8.GetBytes(prefix)));
@@ -159,6 +160,7 @@ internal sealed class ConfigFeed : Subscription
 
     private void Receive(JsonElement message)
     {
+        _saver.Claim();
         if (message.IsTrue("full"))
         {
             (_server, _built, _isSaveUrgent) = (ConfigItem.None, null, true);
@@ -202,16 +204,7 @@ internal sealed class ConfigFeed : Subscription
 
     private void Save(ConfigCache cache, ImmutableSortedSet<ConfigItem> items, long revision)
     {
-        var owner = Settings.Owner;
-        var whose = (owner.EnvironmentLabel, owner.Project, owner.Subject);
-        _saver.Submit(items.Count, () =>
-        {
-            // The file must not name a key that came meanwhile.
-            if (whose == (owner.EnvironmentLabel, owner.Project, owner.Subject))
-            {
-                cache.Write([.. items], revision);
-            }
-        });
+        _saver.Submit(items.Count, () => cache.Write([.. items], revision));
         if (_isSaveUrgent)
         {
             _isSaveUrgent = false;

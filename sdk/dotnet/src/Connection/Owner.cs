@@ -2,6 +2,13 @@ using System.Text.RegularExpressions;
 
 namespace Confman;
 
+internal sealed record OwnerName(string Environment, string Subject, string Project)
+{
+    /// <summary>A project that was learned meanwhile does not make another owner.</summary>
+    public bool IsStill(OwnerName later) =>
+        this == (Project == "" ? later with { Project = "" } : later);
+}
+
 /// <summary>Whose client it is: its project, its environment and its token's subject.</summary>
 internal sealed partial class Owner(string? option, string? environment, Credentials credentials)
 {
@@ -26,6 +33,9 @@ internal sealed partial class Owner(string? option, string? environment, Credent
     /// <summary>The issuer and subject of a JWT, which shows no environment, or else "".</summary>
     public string Subject => RenewedToken.ReadClaims(credentials.Token ?? "") is { } claims
         ? $"{claims.Text("iss")} {claims.Text("sub")}" : "";
+
+    /// <summary>What a cache file says about its owner.</summary>
+    public OwnerName Name => new(EnvironmentLabel, Subject, Project ?? "");
 
     private string? KeyAccount =>
         credentials.Token?.Split('_') is ["cmk", var account, _, ..] && account.Contains("--")

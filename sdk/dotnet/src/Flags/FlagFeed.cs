@@ -16,7 +16,7 @@ internal sealed class FlagFeed : Subscription
 
     private readonly ConcurrentDictionary<string, StrongBox<long>> _counts = new();
     private readonly CancellationTokenSource _closed = new();
-    private readonly Lock _fileLock = new();
+    private readonly Saver _saver;
     private readonly List<JsonElement> _parts = [];
     private readonly Action<IReadOnlyList<string>> _onChange;
     private readonly CacheFile? _cache;
@@ -33,6 +33,7 @@ internal sealed class FlagFeed : Subscription
         : base(client, "flags", "the flags of " + client.Settings.Owner.EnvironmentName)
     {
         _onChange = onChange;
+        _saver = new(Settings.Owner);
         _cache = Settings.CacheFile is { } path ? new(path + ".flags", Settings.Owner) : null;
         _cacheFailure = new(ReadCache);
         Environment = Settings.Owner.EnvironmentName;
@@ -103,18 +104,16 @@ internal sealed class FlagFeed : Subscription
         }
         (_set, _isRemote, _isUnreachable) = (next, false, false);
         Kept.Drop(name => changed.Contains(name) || next.Flags[name] is null);
+        _saver.Claim();
         _isUnsaved = true; // Even without a change, a new connection may have another key.
-        if (changed.Count > 0 || !wasLocal)
+        SaveIfNeeded();
+        if (isFull)
         {
-            // The chores combine the changes of a large set.
-            if (isFull || Saver.Pause(next.Flags.RoughCount) == TimeSpan.Zero)
-            {
-                Save();
-            }
-            if (Started.IsCompleted)
-            {
-                _onChange([.. wasLocal ? changed : changed.Union(all)]);
-            }
+            _saver.Flush();
+        }
+        if ((changed.Count > 0 || !wasLocal) && Started.IsCompleted)
+        {
+            _onChange([.. wasLocal ? changed : changed.Union(all)]);
         }
         MarkStarted();
         return Task.CompletedTask;
@@ -131,6 +130,11 @@ internal sealed class FlagFeed : Subscription
             _ = _cacheFailure.Value;
             _isUnsaved |= !_isRemote; // The file's compiled flags are no longer kept up to date.
             (_isRemote, _isUnreachable, _set) = (true, false, null);
+            if (_saver.HasOwnerChanged)
+            {
+                Kept.Drop(_ => true);
+            }
+            _saver.Claim();
             MarkStarted();
             return HasTriedAll ? s_permissionInterval : Background.Backoff(1);
         }
@@ -161,6 +165,7 @@ internal sealed class FlagFeed : Subscription
         await _closed.CancelAsync();
         await _chores;
         SaveIfNeeded();
+        _saver.Flush();
         await ReportCountsAsync();
     }
 
@@ -199,6 +204,7 @@ internal sealed class FlagFeed : Subscription
                 return null;
             }
             Settings.Owner.AssumeProject(content.Text("project"));
+            _saver.Claim();
             _latest = content.IsTrue("full") ? Merge(null, [content]) : null;
             Environment = content.Text("name") ?? Environment;
             foreach (var kept in content.Items("kept"))
@@ -216,38 +222,35 @@ internal sealed class FlagFeed : Subscription
 
     private void SaveIfNeeded()
     {
-        if (_isUnsaved)
+        if (_isUnsaved && _cache is { } cache)
         {
-            Save();
+            _saver.Submit(_set?.Flags.RoughCount ?? 0, () => Write(cache));
         }
     }
 
-    private void Save()
+    private void Write(CacheFile cache)
     {
-        lock (_fileLock)
+        _isUnsaved = false;
+        var set = _set;
+        try
         {
-            _isUnsaved = false;
-            var set = _set;
-            try
+            cache.Write(new()
             {
-                _cache?.Write(new()
-                {
-                    ["full"] = set is not null,
-                    ["name"] = Environment,
-                    ["shared"] = set?.SharedSources,
-                    ["flags"] = set?.Flags.Entries.Select(entry => entry.Value.Source),
-                    ["kept"] = Kept.ToArray(),
-                });
-                _isSaveFailing = false;
-            }
-            catch (ConfmanException e)
+                ["full"] = set is not null,
+                ["name"] = Environment,
+                ["shared"] = set?.SharedSources,
+                ["flags"] = set?.Flags.Entries.Select(entry => entry.Value.Source),
+                ["kept"] = Kept.ToArray(),
+            });
+            _isSaveFailing = false;
+        }
+        catch (ConfmanException e)
+        {
+            if (!_isSaveFailing)
             {
-                if (!_isSaveFailing)
-                {
-                    Client.Report(e);
-                }
-                _isSaveFailing = true;
+                Client.Report(e);
             }
+            _isSaveFailing = true;
         }
     }
 

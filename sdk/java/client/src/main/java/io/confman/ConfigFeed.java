@@ -26,7 +26,7 @@ public final class ConfigFeed implements AutoCloseable {
     private final String prefix;
     private final boolean strict;
     private final ConfigCache cache;
-    private final Saver saver = new Saver();
+    private final Saver saver;
     /** The view that the saver got last; null before the first. */
     private View saved;
     private final Subscription subscription;
@@ -67,6 +67,7 @@ public final class ConfigFeed implements AutoCloseable {
         prefix = empty.prefix();
         strict = options.isTrue("strict-reads");
         this.cache = cache;
+        saver = new Saver(owner);
         this.feeds = feeds;
         received = empty;
         running = empty;
@@ -179,6 +180,7 @@ public final class ConfigFeed implements AutoCloseable {
     }
 
     private void receive(JsonNode message) {
+        saver.claim();
         received = received.withPrefix(Owner.prefixIn(owner.project(), prefix)).apply(message);
         Set<String> unresolved = received.unresolvedKeys();
         if (cache != null && !unresolved.isEmpty()) {
@@ -198,6 +200,7 @@ public final class ConfigFeed implements AutoCloseable {
             received = received.apply(message);
             running = runsIt ? received : running;
             if (runsIt) {
+                saver.claim();
                 writeCache(); // the file names the key
             }
             send(verdict);
@@ -280,20 +283,11 @@ public final class ConfigFeed implements AutoCloseable {
             return;
         }
         View view = running;
-        List<String> whose = whose();
-        saver.submit(view.size(), () -> {
-            if (whose.equals(whose())) { // the file must not name a key that came meanwhile
-                cache.write(view, options::report);
-            }
-        });
+        saver.submit(view.size(), () -> cache.write(view, options::report));
         if (saved != null && !view.hasSameSecrets(saved)) {
             saver.flush();
         }
         saved = view;
-    }
-
-    private List<String> whose() {
-        return List.of(owner.environmentLabel(), owner.project(), owner.subject());
     }
 
     /** The text of an error goes into the given field. */

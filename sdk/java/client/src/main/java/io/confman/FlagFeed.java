@@ -23,6 +23,7 @@ final class FlagFeed {
     private final BiFunction<String, JsonNode, Confman.OfrepAnswer> ofrep;
     private final Subscription subscription;
     private final FlagCounts counts;
+    private final Saver saver;
     private final KeptResults kept = new KeptResults();
     private final CountDownLatch closed = new CountDownLatch(1);
     private volatile State state = new State(null, false);
@@ -48,6 +49,7 @@ final class FlagFeed {
         this.transport = transport;
         this.options = options;
         this.ofrep = ofrep;
+        saver = new Saver(transport.owner());
         counts = new FlagCounts(transport, options);
         subscription = new Subscription(transport, options, null, "flags", "the flags",
                 () -> "topic=flags" + options.environmentQuery("&"));
@@ -88,6 +90,7 @@ final class FlagFeed {
                 throw cache.unusable("is damaged");
             }
             transport.owner().assumeProject(file.path("project").asText());
+            saver.claim();
             kept.addAll(file.get("kept"));
             environment = file.path("name").asText(environment);
             known = file.has("flags") ? new State(FlagSet.EMPTY.apply(file, counts::of), false)
@@ -121,11 +124,12 @@ final class FlagFeed {
             kept.drop(changed);
             known = new State(next, false);
             state = known;
+            saver.claim();
             unsaved = true; // Even without a change, a new connection may have another key.
         }
-        // The upkeep combines the changes of a large set.
-        if (message.path("full").asBoolean() || Saver.pauseMs(next.roughSize()) == 0) {
-            save();
+        save();
+        if (message.path("full").asBoolean()) {
+            saver.flush();
         }
         misses = 0;
         setStatus(FlagStatus.READY);
@@ -167,12 +171,16 @@ final class FlagFeed {
     /** Changes to OFREP if the client may not read the compiled flags. */
     private void useServerIfDenied(ConfmanException error) {
         // Another member may still send the flags that are in use.
-        if (error.status() == 403 && !state.remote()
+        if (error.status() == 403 && (!state.remote() || saver.hasOwnerChanged())
                 && (state.set() == null || subscription.triedAll())) {
             subscription.forgetDigest();
             synchronized (kept) {
+                if (saver.hasOwnerChanged()) {
+                    kept.clear();
+                }
                 known = new State(null, true);
                 state = known;
+                saver.claim();
                 unsaved = true;
             }
         }
@@ -289,11 +297,15 @@ final class FlagFeed {
         }
     }
 
-    private synchronized void save() {
+    private void save() {
         CacheFile cache = unsaved ? cache() : null;
-        if (cache == null) {
-            return;
+        if (cache != null) {
+            FlagSet set = state.set();
+            saver.submit(set != null ? set.roughSize() : 0, () -> write(cache));
         }
+    }
+
+    private void write(CacheFile cache) {
         ObjectNode content;
         synchronized (kept) {
             unsaved = false;
@@ -317,6 +329,7 @@ final class FlagFeed {
         closed.countDown();
         subscription.close();
         save();
+        saver.close();
         counts.send();
     }
 }

@@ -13,6 +13,15 @@ final class Owner {
     /** Null until an option, a server or a cache file has told; empty if there is no project. */
     private final AtomicReference<String> project;
 
+    /** What a cache file says about its owner. */
+    record Name(String environment, String subject, String project) {
+        /** A project that was learned meanwhile does not make another owner. */
+        boolean isStill(Name later) {
+            return environment.equals(later.environment) && subject.equals(later.subject)
+                    && (project.isEmpty() || project.equals(later.project));
+        }
+    }
+
     Owner(Options options, Supplier<String> token) {
         this.options = options;
         this.token = token;
@@ -20,6 +29,10 @@ final class Owner {
         if (!options.get("project", "none").matches("[a-z0-9-]{1,32}")) {
             throw Options.invalid("project", "must have 1 to 32 of the characters a-z, 0-9 and -");
         }
+    }
+
+    Name name() {
+        return new Name(environmentLabel(), subject(), project());
     }
 
     /** Returns "" if the client has no project, or does not know it yet. */

@@ -8,22 +8,47 @@ import java.util.concurrent.locks.LockSupport;
  * does the pause after it.
  */
 final class Saver {
+    private final Owner owner;
+    /** The owner under whom the content has arrived. */
+    private volatile Owner.Name author;
     /** Null if the file is up to date. */
     private Runnable write;
     private long pauseMs;
     private long notBeforeNanos = System.nanoTime();
     private boolean closed;
 
+    Saver(Owner owner) {
+        this.owner = owner;
+        author = owner.name();
+    }
+
     /** Returns 50 ms for each full hundred entries, and at most 5 s. */
-    static long pauseMs(int entries) {
+    private static long pauseMs(int entries) {
         return Math.min(entries / 100 * 50L, 5000);
     }
 
-    /** Replaces the waiting write. It writes at once unless the last write was recent. */
+    /** Notes that the content is the current owner's. */
+    void claim() {
+        author = owner.name();
+    }
+
+    boolean hasOwnerChanged() {
+        return !author.isStill(owner.name());
+    }
+
+    /**
+     * Replaces the waiting write. It writes at once unless the last write was recent. The write is
+     * dropped if the file would name a key that came after the last {@link #claim}.
+     */
     synchronized void submit(int entries, Runnable next) {
         long waitNanos = notBeforeNanos - System.nanoTime();
         boolean isScheduled = write != null;
-        write = next;
+        Owner.Name claimed = author;
+        write = () -> {
+            if (claimed.isStill(owner.name())) {
+                next.run();
+            }
+        };
         pauseMs = pauseMs(entries);
         if (waitNanos <= 0 || closed) {
             flush();

@@ -84,7 +84,8 @@ public final class View {
     /** Throws as {@link #tree} does. */
     boolean hasSameValues(View other) {
         root.check();
-        return differences(other, item -> item.has("value") ? valueOf(item) : item).isEmpty();
+        return (size() == 0 || prefix.equals(other.prefix))
+                && differences(other, item -> item.has("value") ? valueOf(item) : item).isEmpty();
     }
 
     boolean hasSameSecrets(View other) {

@@ -204,11 +204,17 @@ class ConfigsTest {
 
     @Test
     void combinesTheWritesOfALargeCache() {
-        Saver saver = new Saver();
+        Saver saver = new Saver(new Owner(Options.from(name -> null), () -> ""));
         List<Integer> written = new ArrayList<>();
         IntStream.range(0, 100).forEach(i -> saver.submit(10_000, () -> written.add(i)));
         saver.close();
         assertTrue(written.size() < 10 && written.contains(0) && written.contains(99));
+    }
+
+    @Test
+    void anotherPrefixGivesOtherValues() {
+        View view = view("{'key':'app/b','value':1}");
+        assertTrue(view.hasSameValues(view) && !view.hasSameValues(view.withPrefix("")));
     }
 
     @Test

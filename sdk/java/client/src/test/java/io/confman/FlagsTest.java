@@ -12,6 +12,8 @@ import io.confman.Evaluation.Source;
 import io.confman.testing.FakeConfman;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
+import java.io.PipedInputStream;
+import java.io.PipedOutputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -161,6 +163,26 @@ class FlagsTest {
             assertEquals(List.of("true SERVER", "true CACHE", "false SERVER", "false LOCAL"),
                     results);
         }
+    }
+
+    @Test
+    void aDelayedWriteDoesNotNameALaterKey(@TempDir Path folder) throws IOException {
+        PipedOutputStream stream = new PipedOutputStream();
+        Backend.Answer subscribed = new Backend.Answer(200, new PipedInputStream(stream));
+        for (String message : List.of("{'type':'welcome','stream':'s','restart':true,'flags':true}",
+                "{'type':'flags','full':true,'flags':[" + flag("f", "['remote','1f']") + "]}")) {
+            stream.write(("data: " + json(message) + "\n\n").getBytes(UTF_8));
+        }
+        AtomicInteger asked = new AtomicInteger();
+        try (stream; Confman confman = new Confman(options((uri, body) -> body == null ? subscribed
+                : answer(asked.incrementAndGet() == 1 ? 401 : 200, "{'value':true}"))
+                .tokenCallback(() -> asked.get() == 0 ? "cmk_app--staging_x" : "cmk_app--prod_x")
+                .cacheFile(folder.resolve("cache")))) {
+            // The refusal brings the other key, and the kept result makes a write due.
+            assertEquals(Source.SERVER, confman.flags().evaluate("f", ANN).source());
+        }
+        assertEquals("key:app--staging", Json.parse(Files.readAllBytes(
+                folder.resolve("cache.flags"))).path("environment").asText());
     }
 
     @Test
