@@ -682,8 +682,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
-    if (n + fixed + (fenced ? FENCE_COMPARES_MIN : 0) > KV_OPS_MAX ||
-        (fenced && c->impact.structural && txn->n_success >= KV_OPS_MAX))
+    if (n + fixed > KV_OPS_MAX)
         return ERR_TOO_MANY_OPS;
     size_t available = KV_OPS_MAX - n - fixed;
     size_t wanted = c->seen.n + (fenced ? FENCE_COMPARES_MIN : 0);
@@ -692,14 +691,14 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
-    if (fenced) {
+    if (fenced || !read_set_build_compares(&c->seen, c->callbacks, c->kv, all + n + fixed,
+                                           available, &more)) {
+        /* The compares of a structural write cover any number of reads in any environment. */
+        c->impact.structural |= !fenced;
+        if (available < FENCE_COMPARES_MIN ||
+            (c->impact.structural && txn->n_success >= KV_OPS_MAX))
+            return ERR_TOO_MANY_OPS;
         more = impact_build_compares(&c->impact, txn, all + n + fixed, available, c->arena);
-    } else if (!read_set_build_compares(&c->seen, c->callbacks, c->kv, all + n + fixed, available,
-                                        &more)) {
-        struct span text = SPAN("these configs have too many references to validate in one write: "
-                                "write fewer configs at once");
-        add_error(c, ERR_REFERENCE_LIMIT, &(struct config_error){ .message = text });
-        return c->err;
     } else if (must_detect_rollout_start(c, n + fixed + more)) {
         all[n + fixed + more++] = config_build_fence_precondition(c->kv);
     }

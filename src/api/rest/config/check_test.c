@@ -172,3 +172,31 @@ TEST(check_detects_a_concurrent_reference)
     arena_close(&arena);
     EXPECT(drive_close(&d));
 }
+
+/* The deletions read more keys in the heirs than a read set holds. */
+TEST(check_fences_a_write_with_many_reads)
+{
+    static const struct config_write_options none;
+    struct drive d;
+    struct arena arena;
+    struct kv_txn guards;
+    struct config_errors faults = { 0 };
+    struct kv_op ops[100];
+    struct kv_txn txn = { .success = ops, .n_success = 100 };
+    drive_open(&d);
+    arena_open(&arena, &d.heap);
+    for (int i = 0; i < 100; i++) {
+        EXPECT(put(&d, arena_format(&arena, "/v1/config/k%d", i), "{\"value\":1}") == 201);
+        ops[i] = (struct kv_op){ .type = KV_OP_DELETE,
+                                 .del = { .key = arena_format_span(&arena, REST_ROOT "k%d", i) } };
+    }
+    for (int i = 0; i < 11; i++)
+        EXPECT(put(&d, arena_format(&arena, "/v1/environments/e%d", i),
+                   "{\"parent\":\"default\"}") < 300);
+    EXPECT(config_validate_txn(&d.world, &none, d.m.kv, &txn, &arena, &guards, &faults) == ERR_OK);
+    EXPECT(kv_compares_hold(d.m.kv, &txn));
+    EXPECT(put(&d, "/v1/config/ref?environment=e3", "{\"value\":\"${k7}\"}") == 201);
+    EXPECT(!kv_compares_hold(d.m.kv, &txn));
+    arena_close(&arena);
+    EXPECT(drive_close(&d));
+}

@@ -17,7 +17,7 @@
  * unless they only switch flags off.
  *
  * Imports, rollbacks, promotions and all large changes compare and put the key, even without guards
- * or schemas. */
+ * or schemas. So does a write whose reads read_set_build_compares cannot cover. */
 #include "base/check.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/flagset.h"
