@@ -170,7 +170,8 @@ class WhoCan(VaultTest):
         foreign = ("reveal&resource=a&namespace=other", "read&resource=shopping/a",
                    "read&resource=other&services=dev", "admin&resource=shop.a&kind=flag",
                    "read&resource=missing&kind=project", "read&resource=shop/a&kind=key",
-                   "read&resource=shop/data/a&kind=vault")
+                   "read&resource=other/data/a&kind=vault", "read&resource=shop/config&kind=vault",
+                   "delete&resource=shop/data/a&kind=vault", "read&resource=sys/mounts&kind=vault")
         for role, client in self.shop.rest.items():
             for question in own + foreign:
                 for path, roles in (("who-can?", ("approver", "owner")),
@@ -179,6 +180,19 @@ class WhoCan(VaultTest):
                                   path + "verb=" + question)
         answer = self.can("other-owner", "reveal", self.shop.rest["owner"], **SECRET)
         self.assertNotIn("owner@other", str(answer))
+
+    def test_an_owner_asks_about_a_path_of_her_mount(self):
+        def names(question):
+            return {s["name"] for s in owner.get("who-can?verb=" + question)["subjects"]}
+
+        owner, path = self.shop.rest["owner"], "read&resource=shop/data/prod/db&kind=vault"
+        self.assertIn("audit", names(path))
+        self.assertLessEqual(names(path), names("reveal&resource=prod/db&namespace=shop"))
+        self.assertIn("audit", self.node.cli.must(
+            "who-can", "read", "shop/data/prod/db", "--kind", "vault", "--project", "shop",
+            env=dict(CONFMAN_TOKEN=self.shop.tokens["owner"])))
+        self.shop.rest["developer"].expect(403, "GET", "who-can?verb=" + path)
+        owner.expect(403, "GET", "can-i?user=policy:audit&verb=" + path)
 
     def test_bad_questions(self):
         for status, query in ((400, "verb=read&resource=a&user=root"), (400, "verb=fly&resource=a"),

@@ -66,16 +66,22 @@ bool explain_caller_may_ask(const struct call_request *request, enum project_rol
 {
     struct node *n = request->call->node;
     struct auth_names roles = auth_roles_of(n->machine.auth, request->user);
+    struct can_i_query q = *request->call->rest->can_i;
     struct project_role role;
     struct project p;
     if (is_root(request))
         return true;
+    /* This excludes can-i, which would tell which policies and tokens exist, and their denials. */
+    if (q.kind == CAN_I_VAULT && request->call->rest->route == ROUTE_WHO_CAN) {
+        q.scope = vault_explain_namespace(n, &q, &n->turn);
+        q.kind = CAN_I_SECRET;
+    }
     for (size_t i = 0; i < roles.n; i++)
         if (project_role_parse(roles.items[i], &role) &&
             (role.kind >= least || role.kind == PROJECT_AUDITOR) &&
             project_owns_role(n->machine.kv, roles.items[i], &n->turn) &&
             role.kind <= PROJECT_OWNER && project_load(n->machine.kv, role.project, &n->turn, &p) &&
-            owns(n->machine.kv, &p, request->call->rest->can_i, &n->turn))
+            owns(n->machine.kv, &p, &q, &n->turn))
             return true;
     return false;
 }
@@ -106,7 +112,7 @@ static void run(struct call_request *request)
     struct call *call = request->call;
     struct can_i_query q = *call->rest->can_i;
     const char *detail = "only the role root can ask about another user, or a project's owners "
-                         "and auditors about what the project owns";
+                         "and auditors about what the project owns, except by a Vault path";
     struct http_answer answer;
     /* Refresh what call->rest knows about the node, because the cluster version may have risen
      * while the call waited for the read index. */

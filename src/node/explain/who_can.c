@@ -259,7 +259,8 @@ static void run(struct call_request *request)
     if (!explain_caller_may_ask(request, PROJECT_APPROVER)) {
         call_refuse_http(call, ERR_PERMISSION_DENIED,
                          "only the role root can ask who has access, or a project's owners, "
-                         "approvers and auditors about what the project owns");
+                         "approvers and auditors about what the project owns; of Vault's paths, "
+                         "that is reading and writing PROJECT/data/...");
         return;
     }
     call_prepare_rest(call);

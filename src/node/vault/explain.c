@@ -280,6 +280,20 @@ static bool allows_secret(struct vault_work *w, const struct can_i_query *q, str
     return allows_secret_at(w, q, store, verb, out);
 }
 
+struct span vault_explain_namespace(struct node *n, const struct can_i_query *q,
+                                    struct arena *arena)
+{
+    struct vault_work *w = open_work(n, arena);
+    bool is_data =
+        (span_is(q->verb, "read") || span_is(q->verb, "write") || span_is(q->verb, "patch")) &&
+        find_route(w, q) &&
+        span_starts(span_text(vault_mount_find(w, w->request.path, &w->mount)), SPAN("data/")) &&
+        w->mount.engine == VAULT_ENGINE_KV2;
+    struct span name = is_data ? arena_copy(arena, span_text(w->mount.store)) : SPAN_NONE;
+    vault_free_autoreleased_json(w);
+    return name;
+}
+
 bool vault_explain_token(struct node *n, const struct can_i_query *q, const struct bearer_token *t,
                          struct arena *arena, struct can_i_result *out)
 {

@@ -16,6 +16,10 @@ enum err vault_explain_access(struct node *n, const struct can_i_query *q, bool 
  * then does it set *out. */
 bool vault_explain_token(struct node *n, const struct can_i_query *q, const struct bearer_token *t,
                          struct arena *arena, struct can_i_result *out);
+/* Returns the namespace if a query about a Vault path reads or writes a secret's data, as a query
+ * about that secret does too. Otherwise the result is empty. */
+struct span vault_explain_namespace(struct node *n, const struct can_i_query *q,
+                                    struct arena *arena);
 /* Lists the roles and users of all auth methods, as "MOUNT/NAME". */
 struct auth_names vault_list_login_roles(struct node *n, struct arena *arena);
 /* These two describe the token that a login would get, or return false if there is no such login.
