@@ -1,6 +1,7 @@
 """`confman run`: programs with their configs as variables and files, told of changes."""
 import json
 import os
+import select
 import signal
 import socket
 import subprocess
@@ -78,6 +79,20 @@ class RunTest(ServerTest):
                                         "start two 5 x "])
         process.send_signal(signal.SIGTERM)
         self.assertEqual(process.wait(20), 7)
+
+    def test_a_longer_wait_for_a_restart_is_logged(self):
+        process = self.run_it()
+        self.see("start one 5 none ")
+        limits = iter(range(6, 10000))
+
+        def change_and_look():
+            if not select.select([process.stderr], [], [], 0.7)[0]:
+                self.put("app/limit", str(next(limits)))
+                return False
+            return b"run: changes wait" in os.read(process.stderr.fileno(), 4096)
+        wait_until(change_and_look, 60, "the wait is logged")
+        process.send_signal(signal.SIGTERM)
+        process.wait(20)
 
     def test_signal_and_file(self):
         path = os.path.join(self.folder, "limit")

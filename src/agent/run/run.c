@@ -47,9 +47,11 @@ enum {
     FIRST_RELOAD_MS = 30000,    /* how long after a start its failure is not reported */
     RELOAD_S = 60,              /* without --reload-timeout: how long newer values wait for it */
     SPREAD_S = 60,              /* the default of --spread */
+    /* The time between restarts doubles until the program has run for CALM_MS, so that a flapping
+     * value cannot keep it down. */
     GAP_MS = 1000,
     GAP_MAX_MS = 60000,
-    CALM_MS = 30000, /* between restarts: doubles, until calm */
+    CALM_MS = 30000,
 };
 
 static int64_t drain_seconds(const struct options *o)
@@ -289,7 +291,7 @@ static int start(struct running *r)
 {
     struct arena arena;
     r->exited = r->signalled = r->killed = false;
-    r->settled = false;
+    r->settled = r->told_gap = false;
     forget_started_variables(r);
     buf_span(&r->started_variables, buf_all(&r->now.variables));
     arena_open(&arena, &cli_heap);
@@ -583,6 +585,10 @@ static void on_due(void *context)
     if (r->stopping || r->ending)
         return;
     if (r->change.action == ACTION_RESTART && early > 0) {
+        if (r->gap_ms > GAP_MS && !r->told_gap)
+            cli_error(EXIT_DONE, "run: changes wait %lld s, because the program is restarted often",
+                      (long long)(early + 999) / 1000);
+        r->told_gap = true;
         loop_timer_set(r->loop, &r->due, loop_clock_us() / 1000 + early);
         return;
     }

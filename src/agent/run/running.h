@@ -20,6 +20,7 @@ struct running {
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
     int reload;     /* process ID of the running --on-change command, or 0 */
+    bool told_gap;  /* the wait for the next restart has been logged */
     bool overdue;   /* that command has exceeded --reload-timeout */
     bool deferred;  /* a change waits for that command to end */
     bool unproven;  /* the check or the reload command has not succeeded with the current values */
