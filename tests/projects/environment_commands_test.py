@@ -44,6 +44,12 @@ class Commands(ProjectTest):
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout
 
+    def test_completion_offers_own_environments(self) -> None:
+        self.type("owner", "environment add qa --parent staging")
+        self.addCleanup(self.type, "owner", "environment remove qa")
+        offered = self.type("developer", "__complete config get -e ''").stdout.split()
+        self.assertEqual((offered.count("qa"), offered.count("staging")), (1, 1))
+
     def test_the_manuals_recipe_for_a_pull_request_with_the_ci_key(self) -> None:
         opening, closing = ("\n".join(manual.commands(PAGE, HEADING, word)) + "\n"
                             for word in ("--ttl", "environment remove"))
@@ -148,3 +154,31 @@ class Commands(ProjectTest):
             self.assertIn("spare", [item["name"] for item in shared["items"]])
             self.type(root, "environment %s spare" % verb)
             self.type(root, "environment get spare", 1)
+
+
+@confman_only
+class ManyDeletions(ProjectTest):
+    """Without any guard, a write compares each key that it has read, in every heir."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.root.put(cls.shop.path + "?force=true", dict(review=[]))
+
+    def type(self, command, status=0, stdin=""):
+        return self.node.cli.expect(status, *shlex.split(command), token=self.shop.tokens["owner"],
+                                    stdin=stdin, env=dict(CONFMAN_PROJECT="shop"))
+
+    def test_heirs_do_not_limit_an_undo(self) -> None:
+        owner, plain = self.shop.rest["owner"], json.dumps({"k%d" % i: "v" for i in range(100)})
+        for heirs in ["qa"], ["qa%d" % i for i in range(10)]:
+            for name in heirs:
+                self.type("environment add %s --parent staging" % name)
+            self.type("import - --format json -e staging", stdin=plain)
+            undo = "undo %d" % owner.get("config/shop/k0?environment=staging")["revision"]
+            self.type("config set ref '${shop/k7}' -e qa")
+            self.assertIn("shop/ref", self.type(undo, 1).stderr)
+            self.type("config delete ref -e qa")
+            self.type(undo + " --dry-run")
+            self.type(undo)
+            owner.expect(404, "GET", "config/shop/k7?environment=staging")

@@ -192,6 +192,26 @@ static const char *project_stem(const struct typed *t, const char *project, cons
     return span_starts(span_text(last(t)), span_text(stem)) ? "" : stem;
 }
 
+/* The list of all environments has only the shared ones. */
+static void offer_own_environments(const struct typed *t, const struct options *o)
+{
+    struct buf path;
+    const json_t *item;
+    size_t i;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/projects/");
+    path_add(&path, o->project, "");
+    buf_text(&path, "/environments");
+    json_t *answer = door_try(o, "GET", &path, SPAN_NONE);
+    json_array_foreach(json_object_get(answer, "environments"), i, item)
+    {
+        if (json_is_true(json_object_get(item, "own")))
+            offer_item(item, "name", "", "", last(t));
+    }
+    json_decref(answer);
+    buf_close(&path);
+}
+
 static void offer_names(const struct typed *t, const char *of)
 {
     struct options o;
@@ -230,6 +250,8 @@ static void offer_names(const struct typed *t, const char *of)
         else
             json_array_foreach(list, i, item) offer_item(item, s->member, below, stem, last(t));
     }
+    if (answer && o.project && strcmp(s->path, "/v1/environments") == 0)
+        offer_own_environments(t, &o);
     json_decref(answer);
     buf_close(&path);
 }
