@@ -150,7 +150,7 @@ static int write_ticket(SSL *ssl, void *context)
     return stored;
 }
 
-/* A client that resumes does not see the certificate, and would never notice that it has expired. */
+/* A client that resumes does not see the certificate, and would not notice its expiry. */
 static bool own_certificate_has_expired(const SSL *ssl)
 {
     const X509 *own = SSL_get_certificate(ssl);
