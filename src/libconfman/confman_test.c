@@ -192,7 +192,7 @@ TEST(confman_parts)
 }
 
 enum { NAMES = 40 };
-static char model_names[NAMES][8];
+static char model_names[NAMES][16];
 static const char *const definitions[] = { NULL, "{\"percentage\":5}", "{\"percentage\":60}", "{" };
 
 /* `model` has the index of each name's definition. */
