@@ -61,12 +61,15 @@ class SealedMemberTest(SecretsCase):
                 for name in ("default", "child")]
         self.await_states(*[("running", False)] * 2)
         self.sealed.cli.must("seal", "seal")
-        self.config("host", "new")
+        self.config("host", "plain")    # It needs no secret, so it arrives.
+        for name in "default", "child":
+            self.await_line("start %s plain first" % name)
+        self.config("host", "new-" + self.reference())
         for run in runs:  # They report this after they have subscribed again.
             self.assertIn("sealed", run.stderr.readline())
         self.await_states(*[("behind", False)] * 2)
         self.sealed.cli.must("seal", "unseal")
-        self.await_line("start child new first")
+        self.await_line("start child new-first first")
         self.await_states(*[("running", False)] * 2)
 
     def states(self):
