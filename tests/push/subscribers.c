@@ -79,6 +79,18 @@ static int64_t clock_us(void)
     return (int64_t)t.tv_sec * 1000000 + t.tv_nsec / 1000;
 }
 
+/* With one address for a whole fleet, the kernel would spend its time in search of a free port. */
+static void bind_to_next_address(int fd)
+{
+    enum { FOR_EACH = 2000, ADDRESSES = 200 };
+    static uint32_t opened;
+    struct sockaddr_in from = { .sin_family = AF_INET };
+    int one = 1;
+    from.sin_addr.s_addr = htonl(INADDR_LOOPBACK + opened++ / FOR_EACH % ADDRESSES);
+    setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &one, sizeof(one));
+    CHECK(bind(fd, (struct sockaddr *)&from, sizeof(from)) == 0);
+}
+
 static int open_socket(int port, bool wait)
 {
     struct sockaddr_in to = { .sin_family = AF_INET, .sin_port = htons((uint16_t)port) };
@@ -86,6 +98,8 @@ static int open_socket(int port, bool wait)
     CHECK(fd >= 0);
     to.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));
+    if (all.fleet_token)
+        bind_to_next_address(fd);
     if (!wait)
         fcntl(fd, F_SETFL, O_NONBLOCK);
     if (connect(fd, (struct sockaddr *)&to, sizeof(to)) != 0 && errno != EINPROGRESS) {
