@@ -7,6 +7,7 @@ import itertools
 import json
 import os
 import random
+import re
 import unittest
 
 import pytest
@@ -236,6 +237,9 @@ class Run:
         for path in filter(is_displaced, table):
             prefix = "auth/" if path.startswith("auth/") else ""
             a = move(self.us, path, prefix + next(self.names))
+            if other := re.search(r"shares its storage with (.+)/;", a.text):
+                assert move(self.us, other[1], next(self.names)).status == 200
+                a = move(self.us, path, next(self.names))
             assert a.status == 200 or b"shares its roles" in a.body, (path, a)
         live = self.check_table()
         assert set(before.values()) <= set(live.values()), (before, live)
@@ -341,6 +345,9 @@ class TwoHomes(Homes):
 
     def test_random_operations(self):
         Run(self, 0).play()
+
+    def test_moving_a_displaced_mount_hides_no_built_in_one(self):
+        Run(self, 707200).play()
 
 
 @confman_only

@@ -785,6 +785,18 @@ static const char *without_slashes(struct vault_work *w, const char *path)
     return arena_text(w->arena, s);
 }
 
+/* A record hides the built-in mount with its storage name, which two home regions can leave in use
+ * beside a displaced mount of another type. */
+static bool hides_no_built_in(struct vault_work *w, const struct vault_mount *m, const char *name)
+{
+    for (const struct mount *x = NULL;
+         (x = mount_next_by_storage_name(all_mounts(w), m->store, x));)
+        if (!x->recorded && x->state == MOUNT_LIVE && strcmp(x->type, m->type) != 0)
+            return VAULT_BAD(w, "%s/ shares its storage with %s/; move that mount first", name,
+                             x->path);
+    return true;
+}
+
 /* Moves a mount to another path. Unlike in Vault, the move is complete when the response is sent.
  * The migration ID is stored in the mount's record, for clients that poll the status endpoint. */
 bool vault_handle_remount_request(struct vault_work *w)
@@ -802,6 +814,8 @@ bool vault_handle_remount_request(struct vault_work *w)
     if (other)
         return VAULT_BAD(w, "%s/ shares its roles and users with %s/; disable one of them", from,
                          mount_name(other, w->arena));
+    if (is_displaced_name(from) && !hides_no_built_in(w, &m, from))
+        return false;
     /* A lease's ID contains the path, so the leases end, as in Vault. */
     if (m.engine == VAULT_ENGINE_DATABASE &&
         !(path_is_free(w, to, VAULT_ENGINE_NONE) && vault_revoke_leases_of_mount(w, &m)))
