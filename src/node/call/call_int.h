@@ -57,6 +57,7 @@ struct share {
     int64_t ends_us; /* when the time runs out; 0 before the iteration's first request */
     bool spent;      /* the time had run out at the last check */
     unsigned etcd_calls;
+    unsigned ran;      /* calls in this iteration */
     bool timers_began; /* a request's timer has fired in this iteration */
     bool backlogged;   /* new calls are postponed, even while the iteration has time left */
     bool grew;         /* this iteration has postponed a call */

@@ -102,3 +102,49 @@ TEST(cooldown_lets_users_with_costly_calls_take_turns)
     free(conns);
     close_node(n);
 }
+
+static size_t calls_in_time;
+
+static void use_up_time(struct call *call, enum err e)
+{
+    (void)e;
+    call->node->state.serve->share.ends_us = INT64_MAX;
+    loop_spend(call->node->loop, ++n_resumed < calls_in_time ? VERY_COSTLY_US : 0);
+}
+
+/* Returns true if new calls would be postponed after one step with so many calls in its time. */
+static bool stays_backlogged(size_t in_time)
+{
+    enum { WAITING = 200 };
+    struct node *n = open_node();
+    struct serve *s = n->state.serve;
+    struct span user = SPAN("ann");
+    struct conn conn = { .node = n };
+    struct call *calls = calloc(WAITING, sizeof(*calls));
+    s->net = net_open(&(struct net_options){
+        .loop = n->loop, .alloc = &n->alloc, .pool = &n->alloc, .params = &n->params });
+    for (size_t i = 0; i < WAITING; i++) {
+        calls[i].node = n;
+        calls[i].conn = &conn;
+        calls[i].caller.owner = &user;
+        calls[i].cost_class = (uint16_t)(1 + i); /* so that a cooldown delays no other call */
+        call_enqueue_for_fair_scheduling(&calls[i], use_up_time, ERR_OK);
+    }
+    n_resumed = 0;
+    calls_in_time = in_time;
+    (void)call_resume_postponed_calls_step(n);
+    bool backlogged = s->share.backlogged;
+    while (conn.postponed)
+        (void)call_resume_postponed_calls_step(n);
+    net_shut_down(s->net);
+    net_close(s->net);
+    free(calls);
+    close_node(n);
+    return backlogged;
+}
+
+TEST(share_postpones_new_calls_only_behind_costly_ones)
+{
+    EXPECT(stays_backlogged(2));
+    EXPECT(!stays_backlogged(100));
+}

@@ -4,7 +4,8 @@
  * index arrives. Once an iteration has spent SHARE_US on requests, further calls are postponed.
  *
  * A request that is still in its socket cannot overtake anything. So once input piles up, requests
- * are only read and postponed, which is cheap, and reading comes before running them.
+ * are only read and postponed, which is cheap, and reading comes before running them. That gains
+ * nothing if running them is about as cheap.
  *
  * Each connection keeps its postponed calls in order, and the connections take turns, one call at a
  * time. Callers take turns too, so that a caller with hundreds of connections does not delay the
@@ -25,6 +26,7 @@ enum {
     POSTPONED_US = 2000,
     BEHIND_US = 4000,      /* input has piled up if some stays unread for this long */
     READ_AHEAD_US = 30000, /* reading holds the postponed calls back for at most this long */
+    CHEAP_CALLS = 64,      /* calls are cheap if this many fit into the time of one iteration */
     ETCD_CALLS_PER_CLOCK_READ = 32,
 };
 
@@ -46,6 +48,7 @@ void call_reset_loop_iteration_time_budget(struct node *n)
 {
     struct share *s = &n->state.serve->share;
     s->ends_us = 0;
+    s->ran = 0;
     s->timers_began = s->spent = s->grew = s->accepts_more = false;
 }
 
@@ -81,7 +84,7 @@ static bool may_run_untimed(const struct call *call)
            ++s->share.etcd_calls % ETCD_CALLS_PER_CLOCK_READ;
 }
 
-inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
+static inline bool may_begin_turn(struct call *call, int64_t *began_us)
 {
     *began_us = 0;
     if (may_run_untimed(call))
@@ -93,6 +96,13 @@ inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
     struct share *s = &call->node->state.serve->share;
     return !(is_spent_at(s, *began_us) || s->backlogged || cooldown_delays_call(call)) ||
            call->conn->relay;
+}
+
+inline bool call_try_begin_turn(struct call *call, int64_t *began_us)
+{
+    bool may = may_begin_turn(call, began_us);
+    call->node->state.serve->share.ran += may;
+    return may;
 }
 
 inline void call_end_turn(struct call *call, int64_t began_us)
@@ -290,6 +300,7 @@ static void take_turn(struct share *s, struct conn *c)
     }
     struct postponed p = pop_postponed(c);
     s->turns++;
+    s->ran++;
     if (c->postponed)
         join_turns(s, c);
     if (!call_release_hold(p.call))
@@ -301,11 +312,12 @@ static void take_turn(struct share *s, struct conn *c)
     conn_close_if_half_closed_and_waiting(c);
 }
 
-/* Returns for how long the iterations have left input unread, or -1 if this one has read all. */
+/* Returns for how long the iterations have left input unread, or -1 if this one has read all, or
+ * has run cheap calls. */
 static int64_t time_behind_us(struct serve *serve)
 {
     struct share *s = &serve->share;
-    if (!s->accepts_more && !net_has_unread_input(serve->net)) {
+    if (s->ran >= CHEAP_CALLS || (!s->accepts_more && !net_has_unread_input(serve->net))) {
         s->behind_since_us = 0;
         return -1;
     }
@@ -331,10 +343,13 @@ bool call_resume_postponed_calls_step(struct node *n)
     /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
     begin_share(s);
     loop_spend(n->loop, requests_arrive ? SHARE_US : POSTPONED_US);
+    /* Cheap calls go on, or steady clients would refill the queues before they ever get empty. */
+    s->ran = 0;
     do
         take_turn(s, next_conn(s));
-    while (s->n_conns && loop_left(n->loop) && !call_event_loop_budget_is_spent(n));
-    s->backlogged = s->backlogged || s->n_conns;
+    while (s->n_conns && (s->ran >= CHEAP_CALLS || loop_left(n->loop)) &&
+           !call_event_loop_budget_is_spent(n));
+    s->backlogged = (s->backlogged || s->n_conns) && s->ran < CHEAP_CALLS;
     s->behind_since_us = 0;
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
