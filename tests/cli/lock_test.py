@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from lib.http_client import b64
-from lib.node import Node, confman_bin, wait_until
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.projects import add_user, enable_auth
 from lib.sdk import Relay
 
@@ -61,6 +61,7 @@ def queue(node: Node) -> list[dict[str, str]]:
     return list(found.get("kvs", []))
 
 
+@confman_only
 def test_hosts_run_a_job_once_with_the_permission_of_the_lock(node: Node, start: Start) -> None:
     root = enable_auth(node)
     root.put("roles/locks", dict(permissions=[dict(right="readwrite", prefix="job/")]))
@@ -85,6 +86,7 @@ def test_hosts_run_a_job_once_with_the_permission_of_the_lock(node: Node, start:
     (61, True, 0),
     (1000, True, 0),    # missed periods are not made up for
 ])
+@confman_only
 def test_a_period_tolerates_an_early_start(node: Node, minutes_ago: int, runs: bool,
                                            due_in_minutes: int) -> None:
     now = datetime.datetime.now(datetime.UTC)
@@ -96,6 +98,7 @@ def test_a_period_tolerates_an_early_start(node: Node, minutes_ago: int, runs: b
     assert round((due - now).total_seconds() / 60) == due_in_minutes
 
 
+@confman_only
 def test_a_failed_job_has_used_its_period(node: Node) -> None:
     words = ("lock", "job", "--once-per", "1h", "--", "sh", "-c", "exit 7")
     assert [node.cli.run(*words).returncode for _ in range(2)] == [7, 0]
@@ -103,6 +106,7 @@ def test_a_failed_job_has_used_its_period(node: Node) -> None:
     assert node.cli.run(*words).returncode == 7
 
 
+@confman_only
 def test_invalid_periods_are_refused(node: Node) -> None:
     for words in ("--once-per", "1h"), ("--once-per", "0", "--", "true"):
         assert "--once-per" in node.cli.expect(2, "lock", "job", *words).stderr
@@ -111,6 +115,7 @@ def test_invalid_periods_are_refused(node: Node) -> None:
         1, "lock", "job", "--once-per", "1h", "--", "true").stderr
 
 
+@confman_only
 def test_timeout_limits_the_wait(node: Node, start: Start) -> None:
     holder = hold(start, command=("sh", "-c", "echo held; exec sleep 600"))
     for options in (), ("--once-per", "1h"):

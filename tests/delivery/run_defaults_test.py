@@ -14,7 +14,7 @@ import unittest
 import pytest
 
 from lib.isolated import isolated
-from lib.node import Node, confman_bin, wait_until
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.secret_kit import APPLICATION, SecretsCase, read_lines
 
 SECONDS = 60
@@ -157,6 +157,7 @@ class RunDefaultsTest(SecretsCase):
 
 
 @pytest.mark.check
+@confman_only
 class MountedFileTest(unittest.TestCase):
     @isolated
     def test_a_mounted_file_is_overwritten(self):

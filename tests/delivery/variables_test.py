@@ -7,9 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from lib.libconfman import NO, OK, Driver
-from lib.node import Node, confman_bin, free_port, wait_until
+from lib.node import Node, confman_bin, free_port, target, wait_until
 from lib.projects import Team, enable_auth
 from lib.seal import make_key
+
+pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
 
 SECONDS = 60
 PRINTS = ("--", "sh", "-c", 'echo "$LIMIT"; exec sleep 600')

@@ -2,7 +2,7 @@
 import json
 import shlex
 
-from lib.node import Node, wait_until
+from lib.node import Node, confman_only, wait_until
 from lib.projects import ProjectTest, Team, add_user
 
 
@@ -126,6 +126,7 @@ class HealthTest(ProjectTest):
             self.root.post("deregister", one)
 
 
+@confman_only
 def test_many_services_are_counted_and_the_worst_named() -> None:
     with Node() as node:
         for i in range(23):
@@ -138,6 +139,7 @@ def test_many_services_are_counted_and_the_worst_named() -> None:
             "The service s22 is down", "3 more services are down or degraded", 21)
 
 
+@confman_only
 def test_a_store_over_a_lowered_limit_is_unwritable_before_any_alarm() -> None:
     with Node() as node:
         node.rest.put("keys/large", b"x" * 1200000)

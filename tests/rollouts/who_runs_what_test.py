@@ -7,7 +7,7 @@ import pytest
 
 from lib.cluster import Cluster
 from lib.fleet import QUICK, SECONDS, Program
-from lib.node import Node, wait_until
+from lib.node import Node, confman_only, wait_until
 from lib.projects import Team, add_user, enable_auth
 
 Json = dict[str, Any]
@@ -101,6 +101,7 @@ def test_a_rollback_names_who_still_runs_the_value(shop: Shop) -> None:
 
 
 @pytest.mark.check
+@confman_only
 def test_any_member_names_the_clients_of_all() -> None:
     with contextlib.ExitStack() as stack:
         members = list(stack.enter_context(Cluster(3, args=QUICK)).members.values())
