@@ -32,12 +32,15 @@ const flags = {
   off: { state: 'DISABLED', variants: { a: 'A' }, defaultVariant: 'a' },
 };
 
-async function put(name, flag, environment = 'default') {
-  const answer = await fetch(`http://${writes}/v1/flags/${name}?environment=${environment}`, {
-    method: 'PUT', body: JSON.stringify(flag), headers: { 'content-type': 'application/json' },
+async function write(path, body) {
+  const answer = await fetch(`http://${writes}/v1/${path}`, {
+    method: 'PUT', body: JSON.stringify(body), headers: { 'content-type': 'application/json' },
   });
   assert(answer.ok, `${answer.status} ${await answer.text()}`);
 }
+
+const put = (name, flag, environment = 'default') =>
+  write(`flags/${name}?environment=${environment}`, flag);
 
 // Until what is asked is so: within a bound, never by sleeping blindly.
 async function until(what, ask) {
@@ -164,6 +167,7 @@ tests.flagd_in_process = () => flagd('flagd-local', 1, { resolverType: 'in-proce
 
 tests.flagd_selector = async () => {
   const [host, port] = place(2);
+  await write('environments/other', {});
   await put('colour', { ...flags.colour, defaultVariant: 'blue' }, 'other');
   for (const resolverType of ['rpc', 'in-process']) {
     const name = `selector-${resolverType}`;
@@ -213,6 +217,7 @@ tests.in_process_gives_what_the_server_gives = async () => {
   const [host, port] = place(0), made = chance(7);
   const names = [...Array(40).keys()].map((i) => `r${i}`);
   const rules = names.map(() => made.rule());
+  await write('environments/chance', {});
   for (const [i, name] of names.entries())
     await put(name, {
       variants: { a: 'A', b: 'B', c: 'C' }, defaultVariant: 'c', targeting: rules[i],
