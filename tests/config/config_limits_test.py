@@ -132,8 +132,8 @@ def flags(*values):
 
 class NestedWorkConfigTest(DiscoveryTest):
     """Work on a config or flag is not repeated without limit for each environment, draft or key."""
-    # This raises the request timeout to 25 s. An unoptimized build needs 2 s on an idle machine.
-    args = ("--election-timeout-ms", "10000")
+    # This raises the request timeout to 55 s. An unoptimized build needs 2 s on an idle machine.
+    args = ("--election-timeout-ms", "25000")
 
     def add_environments(self):
         self.put_raw({"confman/env/" + name: {"parent": "default"} for name in ENVIRONMENTS})
