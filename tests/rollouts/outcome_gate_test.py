@@ -232,6 +232,9 @@ class FirstReportTest(Case):
         self.developer.set_config(key, 1, "prod")
         hosts = [self.team.rest["prod"].using(
             headers={"x-confman-client": f"web; instance=i{i}; host=h{i}"}) for i in range(2)]
+        for i in range(2):  # These keep both hosts in the census, however late their polls are.
+            self.enterContext(contextlib.closing(
+                Program([self.node.endpoint], "prod", f"web; host=h{i}", user="root")))
 
         def report(failed: int, value: int) -> None:
             for host in hosts:
@@ -251,7 +254,7 @@ class FirstReportTest(Case):
         self.start()    # Its progress shows that the leader has looked at the rollouts again.
         self.reach("going", 1)
         self.rid = first
-        self.assertNotEqual(self.status()["state"], "undone")
+        self.assertNotEqual((status := self.status())["state"], "undone", status)
 
 
 class StartTest(Case):
