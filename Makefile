@@ -348,9 +348,6 @@ ifndef AGAINST
 	@tests/py tests/perf/command_line.py
 	@tests/py tests/perf/vault_work.py
 	@tests/py tests/perf/features.py
-	@tests/sdk/drivers/c/build.sh && for language in python go java node dotnet; do \
-		sdk/$$language/build.sh || exit 1; done
-	@tests/py tests/perf/sdk_changes.py
 	@tests/py tests/delivery/push.py --measure
 	@tests/py tests/perf/fleet.py
 	@tests/py tests/perf/fleet.py --plain
@@ -376,6 +373,9 @@ ifndef AGAINST
 	@tests/py tests/perf/delivery.py
 	@tests/py tests/perf/flagd.py $(if $(FLAGD),--flagd $(FLAGD))
 	@tests/py tests/perf/eureka.py
+	@tests/sdk/drivers/c/build.sh && for language in python go java node dotnet; do \
+		sdk/$$language/build.sh || exit 1; done
+	@tests/py tests/perf/sdk_changes.py
 endif
 cover:
 	@tools/deps.sh check
