@@ -91,8 +91,9 @@ function addActions(page) {
 }
 
 // A page that no error, refused script or foreign request may come from.
-async function open(hash, options = {}, base = BASE) {
+async function open(hash, { cookie, ...options } = {}, base = BASE) {
   const context = await browser.newContext({ viewport: { width: 1280, height: 800 }, ...options });
+  if (cookie) await context.addCookies([cookie]);
   const page = await context.newPage();
   page.setDefaultTimeout(WAIT_MS);
   page.wrong = [];

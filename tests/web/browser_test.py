@@ -20,6 +20,7 @@ from lib.projects import Team, enable_auth
 from lib.seal import sealed_node
 from web.certifying import certifying
 from web.demo import shop
+from web.roles import three_members
 from web.rotating import rotating
 from web.static_site import static_site
 from web.three_regions import three_regions
@@ -50,6 +51,8 @@ def test_web_ui():
     with ExitStack() as servers:
         node = servers.enter_context(audited(consul_node()))
         environment.update(PAGE=node.url, PAGE_CONSUL=node.consul)
+        if wanted("role_"):
+            environment["PAGE_ROLES"] = json.dumps(servers.enter_context(three_members()))
         if wanted("signing_in"):
             environment["PAGE_OIDC"] = servers.enter_context(closing(oidc.start(issuer))).url
         if wanted("job_", "views_", "project_"):

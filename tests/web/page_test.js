@@ -1,5 +1,6 @@
 // Drives the page at /ui/ in Chromium: PAGE (its address), PICTURES (a folder for screenshots, or
 // nothing), CHROMIUM. Waits for what is seen, never for time. Prints "N passed, M failed".
+const fs = require("node:fs");
 const { openedSince, picture, start, stop } = require("./browser.js");
 
 // In this order: the first needs an empty server, no test before views_test.js changes the shop,
@@ -49,6 +50,9 @@ const tests = {
   ...require("./emergency_test.js"),
   ...require("./deliveries_test.js"),
 };
+// These have a cluster of their own, and each makes its own project (roles.js).
+for (const file of fs.readdirSync(__dirname).sort())
+  if (/^role_.*_test\.js$/.test(file)) Object.assign(tests, require(`./${file}`));
 
 // A deadline for each test, because the time of the whole suite depends on the machine's load. It
 // also covers the waits that Playwright does not limit, such as page.evaluate and fetch.

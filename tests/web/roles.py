@@ -1,0 +1,32 @@
+"""Three members with authentication, an audit log, a seal key and DNS, for roles.js."""
+import contextlib
+import os
+import tempfile
+
+from lib.cluster import Cluster
+from lib.node import confman_bin, free_port
+from lib.projects import add_user, enable_auth
+from lib.seal import make_key
+
+ARGS = ("--bcrypt-cost", "4", "--auth-token-ttl", "86400", "--dns-user", "dns",
+        "--rollout-step-ms", "100", "--rollout-gate-interval-ms", "200")
+
+
+@contextlib.contextmanager
+def three_members():
+    """Yields what roles.js needs to know."""
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster(3, args=(*ARGS, "--seal-key-file", make_key(folder)))
+        members, ports = list(cluster.members.values()), [free_port() for _ in range(3)]
+        for member, port in zip(members, ports):
+            member.args += ["--audit-log", os.path.join(member.folder, "audit"),
+                            "--listen-dns", "127.0.0.1:%d" % port]
+        with cluster:
+            root = enable_auth(members[0])
+            root.put("roles/dns", dict(permissions=[
+                dict(prefix="confman/%s/" % x, right="read")
+                for x in ("service", "health", "maintenance")]))
+            add_user(root, "dns")
+            root.put("users/dns", dict(roles=["dns"]))
+            yield dict(binary=confman_bin(), token=root.login("root"), members=[
+                dict(url=m.url, pid=m.process.pid, dns=port) for m, port in zip(members, ports)])
