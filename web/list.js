@@ -1,5 +1,6 @@
 // A grid that keeps only its visible rows in the document, so 50,000 rows cost what 20 do.
 // Arrows or h j k l move, Enter opens, Space turns the switch or ticks the box under the cursor.
+// Shift with a click or a move selects a range of rows.
 import { h, button, count, refill } from "./dom.js";
 import { hint, phone, update } from "./parts.js";
 import { directionOf, keyOfCell, nextOrder, sortButton, sorted } from "./sort.js";
@@ -85,9 +86,13 @@ export class List {
     /** @type {(() => any) | null} Is called when the last row of a partial list is in sight. */
     this.onEnd = null;
     this.selected = new Set();
+    /** @type {{from: string, others: Set<string>} | null} The range that Shift is selecting. */
+    this.range = null;
     this.node = h("div", { class: "card list" }, this.grid, this.instead, this.foot);
     this.grid.addEventListener("scroll", () => this.draw(), { passive: true });
     this.grid.addEventListener("keydown", (e) => this.key(e));
+    // The browser would select the text between the two clicks of a range.
+    this.body.addEventListener("mousedown", (e) => e.shiftKey && this.actions && e.preventDefault());
     this.grid.addEventListener("focus", () => this.grid.matches(":focus-visible") && this.move(0));
     const sizes = new ResizeObserver(() =>
       this.narrow === this.isNarrow() ? this.draw() : this.rebuild(),
@@ -107,8 +112,21 @@ export class List {
   /** Replaces the selection. It never includes a row that a filter hides. */
   select(ids = []) {
     const wanted = new Set(ids);
+    if (ids !== this.selected) this.range = null;
     this.selected = new Set(this.ids.filter((id) => wanted.has(id)));
     this.rebuild();
+  }
+  /**
+   * Selects the rows between the start of the range and the cursor, and keeps what was selected
+   * before the range began.
+   * @param {string} start the row at which a new range begins
+   */
+  extend(start) {
+    const { from, others } = (this.range ||= { from: start, others: this.selected }),
+      to = this.ids.indexOf(this.cursor),
+      at = this.ids.includes(from) ? this.ids.indexOf(from) : to;
+    this.selected = new Set([...others, ...this.ids.slice(Math.min(at, to), Math.max(at, to) + 1)]);
+    this.select(this.selected);
   }
   /**
    * @param {string[]} ids
@@ -209,7 +227,14 @@ export class List {
     };
     const cells = this.columns.map(({ cell, right, name = "" }, k) => {
       const onclick = (e) => {
+        const start = this.cursor;
         Object.assign(this, { cursor: id, column: name });
+        if (e.shiftKey && this.actions && !e.target.closest("button, a")) {
+          e.preventDefault();
+          this.extend(start);
+          return this.grid.focus({ preventScroll: true });
+        }
+        this.range = null;
         if (!e.target.closest("button, a, .tick")) this.open(id, name);
       };
       return h(
@@ -289,7 +314,10 @@ export class List {
     this.grid.focus({ preventScroll: true });
     const names = ["", ...this.columns.map((c) => c.name).filter(Boolean)];
     if (right) this.column = names[names.indexOf(this.column) + right] ?? this.column;
+    const start = this.cursor ?? this.ids[0];
     this.move(down || 0);
+    if (down && e.shiftKey && this.actions) this.extend(start);
+    else if (down) this.range = null;
     const cell = this.body.querySelector(".cursor");
     if (right) cell?.scrollIntoView({ block: "nearest", inline: "nearest" });
     if (e.key === "Enter") this.open(this.cursor, this.column);

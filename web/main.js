@@ -155,6 +155,7 @@ const HELP = [
   ["n", "New project, config, flag, secret, schema or quota"],
   ["j k or ↓ ↑", "Next and previous row"],
   ["h l or ← →", "Previous and next environment"],
+  ["Shift+↓ ↑ or Shift+click", "Select a range of rows"],
   ["Enter", "Open the row"],
   ["Space", "Toggle the switch"],
   ["Ctrl+S", "Review the change"],

@@ -37,6 +37,20 @@ module.exports = {
   async lists_delete_the_selected_configs_that_are_shown() {
     for (const key of ["a1", "a2", "a3", "b1"]) await put(`bulk/${key}`, 1);
     const page = await open("#/configs?show=default&prefix=bulk/");
+    const ticked = () =>
+      page
+        .locator(".row input:checked")
+        .evaluateAll((all) => all.map((x) => x.ariaLabel.slice(-2)));
+    await page.getByLabel("Select bulk/a2").click();
+    await page.getByLabel("Select bulk/b1").click({ modifiers: ["Shift"] });
+    await becomes(ticked, ["a2", "a3", "b1"]);
+    await page.keys("Shift+ArrowUp");
+    await becomes(ticked, ["a2", "a3"]);
+    await rows(page).first().click({ modifiers: ["Shift"] });
+    await becomes(ticked, ["a1", "a2"]);
+    await page.keys("End", "Shift+ArrowUp");
+    await page.see("4 selected");
+    await page.hit("Clear");
     await page.getByLabel("Select all").click();
     await page.see("4 selected");
     await page.getByRole("searchbox").fill("bulk/a");
