@@ -55,7 +55,8 @@ static const struct cli_option opt_reload_timeout = {
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
     .text = "cache the last known good configs here, and start from them when no server answers or "
-            "the program refuses the current ones (CONFMAN_CACHE_FILE)"
+            "the program refuses the current ones (CONFMAN_CACHE_FILE). The program gets that "
+            "variable with .sdk appended, so that an SDK in it has its own file"
 };
 static const struct cli_option opt_cache_key_file = {
     "cache-key-file", OPTION_TEXT, "FILE",

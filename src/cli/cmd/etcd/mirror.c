@@ -945,7 +945,9 @@ static const struct cli_option opt_target_prefix = {
 };
 static const struct cli_option opt_mark = {
     "mark", OPTION_TEXT, "KEY",
-    .text = "the key at the target that stores the progress (default: confman/mirror)"
+    .text = "the key at the target that stores the progress (default: confman/mirror). To "
+            "copy configs that refer to each other, run as root with a mark that begins with "
+            "confman/mirror"
 };
 static const struct cli_option opt_force_raw = {
     "force", OPTION_FLAG,
