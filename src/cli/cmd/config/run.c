@@ -55,8 +55,8 @@ static const struct cli_option opt_reload_timeout = {
 static const struct cli_option opt_cache_file = {
     "cache-file", OPTION_TEXT, "FILE",
     .text = "cache the last known good configs here, and start from them when no server answers or "
-            "the program refuses the current ones (CONFMAN_CACHE_FILE). The program gets that "
-            "variable with .sdk appended, so that an SDK in it has its own file"
+            "the program refuses the current ones (CONFMAN_CACHE_FILE). If that variable names "
+            "the file, the program gets it with .sdk appended, for an SDK of its own"
 };
 static const struct cli_option opt_cache_key_file = {
     "cache-key-file", OPTION_TEXT, "FILE",
