@@ -43,6 +43,28 @@ class RulesTest(ProjectTest):
                 self.assertIs(self.result(name, **context)["value"], wanted, (name, context))
                 self.assertIn(sdk.value("shop." + name, **context), (wanted, REMOTE))
 
+    def test_a_space_around_an_attribute_is_refused_unless_it_is_stored(self) -> None:
+        def flag(*attributes: Any) -> Any:
+            return dict(ON_OFF, targeting={"if": [{"or": [{"var": x} for x in attributes]}, "on"]})
+
+        api, path = self.shop.rest["developer"], "flags/shop.padded?environment=dev"
+        rule = {"var": "plan "}
+        answers = [api.ask("PUT", path, flag(x)) for x in ("plan ", ["\tplan", 1])]
+        answers += [self.root.ask("POST", "txn?environment=dev", dict(changes=[x])) for x in (
+            dict(kind="flag", key="shop.padded", value=flag("plan ")),
+            dict(kind="segment", key="shop.padded", value=dict(condition=rule)),
+            dict(kind="flagset", value={"$evaluators": {"padded": rule}}))]
+        for answer in answers:
+            self.assertEqual(answer.status // 100, 4, answer.text)
+            self.assertIn("starts or ends with a space", answer.text)
+        self.node.cli.must("put", "confman/flag/dev/shop.padded", json.dumps(flag("plan ")),
+                           "--user", "root:pw")
+        api.put(path, dict(flag("plan ", "first name"), description="edited"))
+        self.assertIn("beta", api.ask("PUT", path, flag("plan ", "beta ")).text)
+        for line in "disable padded -e dev", "enable padded -e dev":
+            self.flag(line)
+        self.assertEqual(self.result("padded", **{"plan ": 1})["variant"], "on")
+
     def test_an_integer_falls_where_its_digits_do(self) -> None:
         for options in "--percentage 50", "--rule 'x = 1'":
             self.flag("set half -e dev " + options)

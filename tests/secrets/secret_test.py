@@ -192,11 +192,32 @@ class SecretTest(unittest.TestCase):
         self.assertEqual([(x["request"], x["reason"], x["version"]) for x in reads],
                          [("secret_read", "pager, 3 am", 1)])
 
+    def test_fields_are_listed_without_values_and_the_log_names_versions(self):
+        self.assertIs(self.rest.get("me")["audited"], True)
+        self.put("shaped", a="hunter2")
+        self.put("shaped", a="hunter2", b=1.50, c=[1], d={"e": None, "f": True})
+        found = self.rest.get("secrets/shaped?fields=true")
+        self.assertNotIn("data", found)
+        self.assertEqual(found["fields"], dict(a="string", b="number", c="array",
+                                               d=dict(e="null", f="boolean")))
+        self.rest.expect(400, "GET", "secrets/shaped?fields=true&metadata=true")
+        self.rest.expect(400, "DELETE", "secrets/other?fields=true")
+        self.rest.get("secrets/shaped?version=1")
+        self.rest.post("secrets/shaped?action=configure", {"max_versions": 5})
+        self.rest.expect(200, "DELETE", "secrets/shaped")
+        self.rest.post("secrets/shaped?action=destroy&versions=1,2", {})
+        rows = self.rest.get("audit?brief=true&text=secret/shaped")["items"]
+        self.assertEqual([x["summary"].replace(" secret secret/shaped", "") for x in rows[::-1]], [
+            "anonymous " + x for x in (
+                "set, version 1", "set, version 2", "listed fields of, version 2",
+                "read, version 1", "configured", "deleted, version 2", "destroyed, versions 1, 2")])
+
 
 @unittest.skipIf(target() != "confman", "etcd has no secrets")
 class SealTest(unittest.TestCase):
     def test_sealed_without_the_key(self):
         with Node() as node:
+            self.assertIs(node.rest.get("me")["audited"], False)
             self.assertEqual(node.rest.ask("PUT", "secrets/a", {"data": {"a": 1}}).status, 503)
             self.assertTrue(node.rest.get("seal")["sealed"])
 

@@ -117,7 +117,8 @@ bool short_names_expand_request(const struct short_names *names, struct http_req
 void short_names_inherit_secret(const struct kv *kv, struct rest_call *call, struct arena *arena)
 {
     struct secret_ask *a = call->secret;
-    if (call->route != ROUTE_SECRET || a->verb != SECRET_GET || a->version)
+    if (call->route != ROUTE_SECRET || (a->verb != SECRET_GET && a->verb != SECRET_SUBKEYS) ||
+        a->version)
         return;
     a->path = secret_inherited_path(kv, a->name_space, a->path, arena);
     call->request.range.key = secret_store_key(a->name_space, a->path, arena);

@@ -121,6 +121,10 @@ void action_add_key(struct action *a, struct span key, struct span value, bool d
         add_object(a, s.kind, s.name, s.environment, project_name_of(s.name));
         return;
     }
+    if (k->keys == KEYS_SECRET) {
+        a->secret_key = key;
+        a->secret_record = value;
+    }
     struct span path = name;
     if (k->naming == IN_CA && span_cut(&path, '/').len)
         project = project_split_grant_name(span_cut(&path, '/'), &environment);
@@ -493,6 +497,25 @@ void action_of_certificate(struct action *a, const struct audit_certificate *c)
     a->certified = c->names;
 }
 
+/* Returns ", version 3" for the versions that the write of one secret adds, deletes or restores. */
+static struct span versions_text(const struct action *a, const struct secret_ask *ask)
+{
+    const struct kv_version *stored = kv_get(a->kv, a->secret_key, 0);
+    struct secret s;
+    int64_t before = stored && secret_read(kv_value(stored), &s) == ERR_OK ? s.current : 0;
+    bool selects = ask && ask->verb >= SECRET_DELETE && ask->verb <= SECRET_DESTROY;
+    if (secret_read(a->secret_record, &s) != ERR_OK || (s.current == before && !selects))
+        return SPAN_NONE;
+    size_t n = selects && ask->n_numbers ? ask->n_numbers : 1;
+    const int64_t *numbers = selects && ask->n_numbers ? ask->numbers : &s.current;
+    struct buf b;
+    buf_open(&b, a->arena->alloc);
+    buf_text(&b, n > 1 ? ", versions" : ", version");
+    for (size_t i = 0; i < n; i++)
+        buf_format(&b, "%s %lld", i ? "," : "", (long long)numbers[i]);
+    return arena_take(a->arena, &b);
+}
+
 void action_of_request(struct action *a, const struct call *call, const struct request *r,
                        bool proposed)
 {
@@ -505,4 +528,6 @@ void action_of_request(struct action *a, const struct call *call, const struct r
     else
         add_request_keys(a, r);
     action_of_keys(a, call, proposed);
+    if (proposed && !a->raw && a->n == 1 && a->secret_record.len)
+        a->tail = ARENA_JOIN(a->arena, versions_text(a, rest ? rest->secret : NULL), a->tail);
 }

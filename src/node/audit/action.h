@@ -31,6 +31,7 @@ struct action {
     /* What the keys have shown: the first key of the server's own records, and
      * the new state of a rollout. */
     struct span other, state;
+    struct span secret_key, secret_record; /* of the last secret that is written */
     bool deletes, issues_token, touches_token;
 };
 

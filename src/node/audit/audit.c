@@ -21,7 +21,7 @@
 /* A proposal that has no outcome after this long gets a first record with the result "asked". It
  * can still be committed if this member is killed, and would then be in no audit log. */
 enum { SLOW_WRITE_MS = 1000 };
-enum { NOTE_BYTES = 256 }; /* The buffers of most records never grow beyond this. */
+enum { NOTE_BYTES = 256 };          /* The buffers of most records never grow beyond this. */
 enum { CERTIFIED_NAMES_MAX = 101 }; /* a certificate's common name and all its others */
 
 struct audit_note {
@@ -497,13 +497,16 @@ void audit_log_secret_read(struct call *call, const struct secret_ask *a, int64_
     if (!note)
         return;
     struct jsonw w = { .out = &note->text, .comma = true };
-    jsonw_put_string(&w, "request", "secret_read");
+    const char *request = a->verb == SECRET_SUBKEYS ? "secret_fields" : "secret_read";
+    jsonw_put_string(&w, "request", request);
     write_named(&w, "namespace", a->name_space);
     write_named(&w, "path", a->path);
     jsonw_put_number(&w, "version", version);
     write_named(&w, "reason", a->reason);
-    describe(n, note, call, "secret_read", NULL, secret_store_key(a->name_space, a->path, &n->turn),
+    describe(n, note, call, request, NULL, secret_store_key(a->name_space, a->path, &n->turn),
              false);
+    if (e == ERR_OK)
+        buf_format(&note->summary.text, ", version %lld", (long long)version);
     struct reply reply = { .err = e, .revision = kv_revision(n->machine.kv) };
     audit_end(n, note, e, &reply, NULL);
 }
@@ -566,7 +569,7 @@ void audit_log_failed_login(struct call *call, struct span user, enum err e)
 void audit_log_if_secret_denied(struct call *call, enum err e)
 {
     const struct secret_ask *a = call->rest ? call->rest->secret : NULL;
-    if (a && a->verb == SECRET_GET &&
+    if (a && (a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS) &&
         (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY || e == ERR_AUTH_TOKEN ||
          e == ERR_AUTH_FAILED || e == ERR_AUTH_OLD_REVISION || e == ERR_REGION_DISTRUST ||
          e == ERR_AUDIT_FAILING)) {

@@ -28,7 +28,7 @@ struct audit_search {
     struct buf gap;  /* says what could not be searched */
     uint64_t looked; /* bytes of the lines before `until` */
     int64_t found;
-    bool over, has_records; /* The second is about the current file. */
+    bool over, has_records;  /* The second is about the current file. */
     char seen[32], told[32]; /* timestamps of the last examined line and the last match */
     const char *last;        /* all lines from this time onward have been examined */
 };
@@ -46,7 +46,7 @@ static bool any_starts(const struct jdoc *list, struct span prefix)
 /* Returns the single key that a record is about, if any. */
 static struct span key_of(const struct jdoc *line, struct arena *arena)
 {
-    if (!span_is(jdoc_get_text(line, "request"), "secret_read"))
+    if (!span_starts(jdoc_get_text(line, "request"), SPAN("secret_")))
         return jdoc_get_text(line, "key");
     return secret_store_key(jdoc_get_text(line, "namespace"), jdoc_get_text(line, "path"), arena);
 }
@@ -120,8 +120,9 @@ static bool has_prefix(const struct audit_query *q, const struct jdoc *line, str
 
 static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
-    bool named = is_about(line, q->text, arena) || has_short_name(line, q->project, q->text) ||
- may_omit(line, ARENA_JOIN(arena, jdoc_get_text(line, "project"), SPAN("/"), q->text));
+    bool named =
+        is_about(line, q->text, arena) || has_short_name(line, q->project, q->text) ||
+        may_omit(line, ARENA_JOIN(arena, jdoc_get_text(line, "project"), SPAN("/"), q->text));
     /* Release 0.4 wrote a large change in steps, which are the only records of most of its configs.
      * So a search for a name inside its folder needs them. */
     struct span name = q->prefix.len ? q->prefix : q->text;

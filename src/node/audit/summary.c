@@ -31,7 +31,7 @@ static const char renamed[] =
     "oversized=request.send certificate=certificate.request provisional=provisional_write.save "
     "transit_decrypt=transit_key.decrypt_with transit_sign=transit_key.sign_with "
     "transit_datakey=data_key.generate transit_export=transit_key.export "
-    "transit_backup=transit_key.back_up";
+    "transit_backup=transit_key.back_up secret_fields=secret.list_fields_of";
 static const char irregular[] =
     "set=set unset=unset log=logged read=read write=wrote send=sent hold=held stop=stopped run=ran";
 

@@ -11,6 +11,7 @@ static void respond(struct call *call, struct access_facts *f)
     struct http_answer out;
     f->auth = n->machine.auth;
     f->secure = call->from->tls;
+    f->audited = n->state.audit != NULL;
     f->ttl_ms = login_lifetime_ms(call);
     struct oidc_login_settings o;
     oidc_login_settings(n, &o);

@@ -135,7 +135,8 @@ struct access_facts {
     struct span logout_url; /* the OIDC provider's logout URL, for ACCESS_LOGOUT; may be empty */
     /* For a logout that cannot revoke the credential, the reason; otherwise NULL. */
     const char *not_revoked;
-    bool device; /* true if clients without a browser can log in with the device flow */
+    bool device;  /* true if clients without a browser can log in with the device flow */
+    bool audited; /* true if this member keeps an audit log */
 };
 
 /*

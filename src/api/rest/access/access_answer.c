@@ -245,6 +245,7 @@ static void me_write(struct jsonw *w, const struct machine *m, const struct acce
         jsonw_raw(w, SPAN("null"));
     jsonw_put_bool(w, "admin",
                    !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
+    jsonw_put_bool(w, "audited", f->audited);
     jsonw_put_array(w, "roles");
     for (size_t i = 0; i < roles.n; i++) {
         struct project_role of;

@@ -14,7 +14,7 @@ struct reading {
     struct secret_ask *ask;
     const char **detail;
     struct span action;
-    bool metadata, all, has_versions, has_prefix;
+    bool metadata, fields, all, has_versions, has_prefix;
 };
 
 /* ---- the query ---- */
@@ -42,7 +42,7 @@ static enum err read_switch(struct reading *r, struct span value, bool *out)
     if (*out || !value.len || span_is(value, "0") || http_is_word(value, "false"))
         return ERR_OK;
     return http_refuse(r->detail, ERR_BAD_REQUEST,
-                       "all, metadata and recursive must be true or false");
+                       "all, fields, metadata and recursive must be true or false");
 }
 
 static enum err take_pair(void *context, struct span name, struct span value)
@@ -63,6 +63,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         r->action = value;
     else if (span_is(name, "metadata"))
         return read_switch(r, value, &r->metadata);
+    else if (span_is(name, "fields"))
+        return read_switch(r, value, &r->fields);
     else if (span_is(name, "all"))
         return read_switch(r, value, &r->all);
     else if (span_is(name, "force"))
@@ -76,7 +78,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     else if (!span_is(name, "version"))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; known are: namespace prefix version versions "
-                           "reason action metadata all force recursive after to");
+                           "reason action metadata fields all force recursive after to");
     else if (!number_read(value, &r->ask->version))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "version must be a whole number, 0 or more");
     else
@@ -440,6 +442,9 @@ static enum err read_verb(struct reading *r, bool of_one)
         a->verb = actions[i].verb;
         a->rolls_back = a->verb == SECRET_PUT;
     }
+    if (r->fields && a->verb != SECRET_GET)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "fields is only for reading a version");
+    a->verb = r->fields ? SECRET_SUBKEYS : a->verb;
     enum err e = check_write_parameters(r);
     if (e != ERR_OK)
         return e;
@@ -687,6 +692,38 @@ static void write_status(struct jsonw *w, const struct secret_answer *a)
     jsonw_put_texts(w, "keys", a->names, a->n_names);
 }
 
+static void write_types(struct jsonw *w, const struct jdoc *object, struct arena *arena)
+{
+    static const char *const types[] = { [JDOC_NULL] = "null",
+                                         [JDOC_BOOL] = "boolean",
+                                         [JDOC_NUMBER] = "number",
+                                         [JDOC_STRING] = "string",
+                                         [JDOC_ARRAY] = "array" };
+    jsonw_object(w);
+    for (uint32_t i = 0; i < object->n; i++) {
+        const struct jdoc *x = &object->items[i];
+        jsonw_name(w, arena_text(arena, x->name));
+        if (x->type == JDOC_OBJECT)
+            write_types(w, x, arena);
+        else
+            jsonw_text(w, span_text(types[x->type]));
+    }
+    jsonw_object_end(w);
+}
+
+static void write_fields(struct jsonw *w, struct span data)
+{
+    struct arena scratch;
+    struct jdoc *object;
+    struct jdoc_fault fault;
+    arena_open(&scratch, w->out->alloc);
+    if (jdoc_read(data, &scratch, &object, &fault) == ERR_OK && jdoc_is(object, JDOC_OBJECT)) {
+        jsonw_name(w, "fields");
+        write_types(w, object, &scratch);
+    }
+    arena_close(&scratch);
+}
+
 static void write_answer(struct jsonw *w, const struct secret_answer *a)
 {
     switch (a->ask->verb) {
@@ -720,6 +757,7 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
         jsonw_put_bool(w, "removed", true);
         break;
     case SECRET_GET:
+    case SECRET_SUBKEYS:
     case SECRET_PUT:
     case SECRET_PATCH:
         name_of(w, a->ask);
@@ -727,8 +765,9 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
         jsonw_put_number_if_set(w, "restores", a->restored);
         if (a->ask->verb == SECRET_GET)
             jsonw_put_raw(w, "data", a->data);
+        if (a->ask->verb == SECRET_SUBKEYS)
+            write_fields(w, a->data);
         break;
-    case SECRET_SUBKEYS: /* these are asked for by another door alone */
     case SECRET_VERSIONS:
     case SECRET_DELETE:
     case SECRET_UNDELETE:

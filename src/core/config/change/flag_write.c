@@ -9,7 +9,7 @@
 #include "core/flagset/switch.h"
 #include "core/rollout/rollout.h"
 
-enum { VARIANT_SHOWN_MAX = 60 };
+enum { NAME_SHOWN_MAX = 60 };
 
 /* ---- notes ---- */
 
@@ -81,7 +81,69 @@ static void note_off_variant(struct change_set *c, struct span key, struct span 
     if (off.data && !flagset_off_variant(given, arena).data && !(was.data && span_equal(was, off)))
         note(&c->flags.off_variants,
              arena_format_span(arena, "of %.*s is \"%.*s\"", SPAN_ARG(name_of(key)),
-                               SPAN_ARG(utf8_truncate(off, VARIANT_SHOWN_MAX))));
+                               SPAN_ARG(utf8_truncate(off, NAME_SHOWN_MAX))));
+}
+
+/* ---- attributes ---- */
+
+static bool is_padded(struct span s)
+{
+    return s.len && (s.data[0] <= ' ' || s.data[s.len - 1] <= ' ');
+}
+
+/* Appends each padded attribute that a rule reads, as the name of a struct fval_member. */
+static void find_padded(const struct fval *v, struct buf *out)
+{
+    const struct fval *name =
+        v->type == FVAL_OBJECT && v->n == 1 ? fval_find(v, SPAN("var")) : NULL;
+    if (name && name->type == FVAL_LIST && name->n)
+        name = &name->items[0];
+    struct fval_member found = { .name = name ? fval_span(name) : SPAN_NONE };
+    if (is_padded(found.name))
+        buf_put(out, &found, sizeof(found));
+    for (uint32_t i = 0; v->type >= FVAL_LIST && i < v->n; i++)
+        find_padded(v->type == FVAL_LIST ? &v->items[i] : &v->members[i].value, out);
+}
+
+/* Returns the padded attributes as the names of an object, in which a lookup is fast. */
+static struct fval padded_attributes(struct span json, struct arena *arena)
+{
+    static const char *const rules[] = { "targeting", "condition", "$evaluators" };
+    char why[FLAG_WHY_MAX];
+    struct fval all;
+    struct buf found;
+    buf_open(&found, arena->alloc);
+    bool is_read = fval_read(json, arena, &all, why) == ERR_OK;
+    for (size_t i = 0; is_read && i < sizeof(rules) / sizeof(*rules); i++) {
+        const struct fval_member *rule = fval_find_member(&all, span_text(rules[i]));
+        if (rule)
+            find_padded(&rule->value, &found);
+    }
+    uint32_t n = (uint32_t)(found.len / sizeof(struct fval_member));
+    struct fval_member *names = ARENA_ARRAY(arena, struct fval_member, n + 1);
+    if (n)
+        memcpy(names, found.data, found.len);
+    buf_close(&found);
+    return fval_make_object(names, n, arena);
+}
+
+const char *flag_check_attributes(const struct kv *kv, struct span key, struct span next,
+                                  struct arena *arena)
+{
+    struct arena scratch;
+    const char *refusal = NULL;
+    arena_open(&scratch, arena->alloc);
+    struct fval given = padded_attributes(next, &scratch);
+    const struct kv_version *now = kv_get(kv, key, 0);
+    now = now || !given.n ? now : flag_find_effective(kv, key, &scratch);
+    struct fval known = padded_attributes(given.n && now ? kv_value(now) : SPAN("{}"), &scratch);
+    for (uint32_t i = 0; i < given.n && !refusal; i++)
+        if (!fval_find_member(&known, given.members[i].name))
+            refusal =
+                arena_format(arena, "the attribute \"%.*s\" starts or ends with a space; remove it",
+                             SPAN_ARG(utf8_truncate(given.members[i].name, NAME_SHOWN_MAX)));
+    arena_close(&scratch);
+    return refusal;
 }
 
 /* ---- puts ---- */
@@ -134,9 +196,10 @@ const char *flag_complete(struct change_set *c, const struct kv *kv, struct chan
 {
     struct arena scratch; /* Parsing takes many times the size of a definition. */
     char why[FLAG_WHY_MAX];
-    const char *refusal = NULL;
-    if (segment_is_key(x->key))
-        return NULL;
+    const char *refusal =
+        origin == FLAG_WRITTEN ? flag_check_attributes(kv, x->key, x->value, arena) : NULL;
+    if (refusal || segment_is_key(x->key))
+        return refusal;
     arena_open(&scratch, arena->alloc);
     const struct kv_version *now = flag_find_effective(kv, x->key, &scratch);
     struct span next = completed(c, now ? kv_value(now) : SPAN_NONE, x, origin, &scratch);

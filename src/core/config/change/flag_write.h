@@ -15,6 +15,10 @@ enum flag_origin {
  * be written, or NULL. */
 const char *flag_complete(struct change_set *c, const struct kv *kv, struct change *x,
                           enum flag_origin origin, struct arena *arena);
+/* Returns why the flag, segment or shared segments `key` cannot get the value `next`, or NULL. It
+ * refuses an attribute with a space at its start or end, unless the value in effect has it too. */
+const char *flag_check_attributes(const struct kv *kv, struct span key, struct span next,
+                                  struct arena *arena);
 /* For rollbacks, promotions and the deletions of an import, which do not name each flag that they
  * change. Completes the change if it is to a flag. Returns false if it must be dropped, because it
  * deletes a flag that has to stay off. */

@@ -158,6 +158,8 @@ static void read_segment(struct change_parser *r)
     r->x->value = value ? jdoc_serialize(value, r->arena) : SPAN_NONE;
     r->x->type = KV_JSON;
     const char *detail = value ? segment_validate(r->x->value, r->arena) : "is missing";
+    if (!detail && r->kv && !r->c->n_faults)
+        detail = flag_check_attributes(r->kv, r->x->key, r->x->value, r->arena);
     if (detail)
         add_field_error(r, "value", detail);
 }
@@ -169,6 +171,8 @@ static void read_flagset(struct change_parser *r)
     if (value &&
         config_value_from_json(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
         detail = flagset_validate_shared_rules(r->x->value, r->arena);
+    if (!detail && r->kv && !r->c->n_faults)
+        detail = flag_check_attributes(r->kv, r->x->key, r->x->value, r->arena);
     r->x->type = KV_JSON;
     if (detail)
         add_field_error(r, "value", detail);

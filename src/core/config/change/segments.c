@@ -1,5 +1,6 @@
 #include "core/config/change/segments.h"
 #include "base/format.h"
+#include "core/config/change/flag_write.h"
 #include "core/config/config_int.h"
 #include "core/config/guard/impact.h"
 #include "core/flagset/segment.h"
@@ -92,6 +93,7 @@ static void add_change(struct segment_import *s, struct span key, const struct j
                           .type = KV_JSON,
                           .has_version = true,
                           .version = now ? kv_get_cumulative_version_number(now) : 0 };
+    refusal = refusal ? refusal : flag_check_attributes(s->scope.kv, key, value, s->arena);
     if (refusal)
         change_set_add_error(s->c, ERR_BAD_REQUEST, x->pointer, refusal);
     if (edits)
