@@ -80,6 +80,7 @@ export const told = (name, key, isPublic = false) =>
     title: `The new key of ${name}`,
     wide: true,
     cancel: "I have saved it",
+    once: true,
     body: [
       h("p", {}, "It is shown only now. The server stores just a hash of it."),
       h(

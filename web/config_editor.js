@@ -70,6 +70,7 @@ export async function createConfig(view, store, names, environment) {
   });
   const done = await dialog({
     title: "New config",
+    disposable: true, // The browser keeps its text.
     action: "Create",
     body: [
       keyField,

@@ -90,10 +90,12 @@ export const explain = (e) => [...new Set([e.message, ...(e.faults || [])])];
 /**
  * A modal dialog. If submit throws, the dialog shows the message and stays open. Resolves with
  * submit's result, or undefined if it was cancelled. other is a second way to end it; begun gets
- * both buttons; a sheet stands where the drawer does.
+ * both buttons; a sheet stands where the drawer does. Esc and Back ask first if the user has typed
+ * something, or if the dialog shows something only `once`, but never if it is `disposable`.
  * @param {{title: string, body: any, action?: string, submit?: () => any, cancel?: string,
  *   other?: {action: string, submit: () => any}, danger?: boolean, wide?: boolean,
- *   sheet?: boolean, begun?: (go: HTMLButtonElement, second: HTMLButtonElement) => void}} of
+ *   sheet?: boolean, once?: boolean, disposable?: boolean,
+ *   begun?: (go: HTMLButtonElement, second: HTMLButtonElement) => void}} of
  * @returns {Promise<any>}
  */
 export function dialog(of) {
@@ -151,6 +153,9 @@ export function dialog(of) {
         pressed.ariaBusy = null;
       }
     }
+    if (of.once) node.dataset.work = "shown";
+    else if (submit && !of.disposable) watchTyping(node);
+    node.addEventListener("cancel", (e) => (e.preventDefault(), leaveDialog(node)));
     node.addEventListener("close", () => (node.remove(), resolve(result)));
     document.body.append(node);
     node.showModal();
@@ -159,6 +164,55 @@ export function dialog(of) {
     (node.querySelector("[autofocus]") || node.querySelector("input, textarea") || go)?.focus();
   });
 }
+
+// By the kind of work that a dialog holds: the title, text and buttons of the question.
+const QUESTIONS = {
+  typed: ["Discard what you typed?", "It is not saved anywhere.", "Keep editing", "Discard"],
+  shown: ["Have you saved it?", "It is never shown again.", "Show it", "Close"],
+};
+
+/** @param {HTMLDialogElement} node */
+function watchTyping(node) {
+  const notText = "select, [type=checkbox], [type=radio], [type=search]";
+  // The code editor inserts pasted text itself, without an input event.
+  for (const name of ["input", "paste"])
+    node.addEventListener(name, (e) => e.target.matches(notText) || (node.dataset.work = "typed"));
+}
+
+/**
+ * Resolves with true if the user agrees. Enter chooses `cancel`, which keeps the work.
+ * @type {(title: string, body: any, cancel: string, action: string) => Promise<boolean>}
+ */
+export const askToDiscard = (title, body, cancel, action) => {
+  const begun = (go) => (go.previousSibling.autofocus = true);
+  return dialog({ title, body, cancel, action, danger: true, submit() {}, begun });
+};
+
+/** Returns the open dialogs, with the top one last. */
+export const openDialogs = () => [...document.querySelectorAll("dialog[open]")];
+
+/**
+ * Closes dialogs, after a question if one holds work. Resolves with false if the user stays.
+ * @param {...HTMLDialogElement} nodes
+ */
+export async function leaveDialog(...nodes) {
+  const work = nodes.findLast((x) => x.dataset.work)?.dataset.work;
+  if (work) {
+    const [title, text, cancel, action] = QUESTIONS[work];
+    if (!(await askToDiscard(title, h("p", {}, text), cancel, action))) return false;
+  }
+  for (const x of nodes) x.close();
+  return true;
+}
+
+// A browser lets a page prevent the event "cancel" only once in a row, so the key is handled too.
+addEventListener("keydown", (e) => {
+  const top = e.key === "Escape" && !e.defaultPrevented && !e.isComposing && openDialogs().at(-1);
+  if (top) (e.preventDefault(), leaveDialog(top));
+});
+addEventListener("beforeunload", (e) => {
+  if (openDialogs().some((x) => x.dataset.work)) e.preventDefault();
+});
 
 // A button that opens a list of further ones: [[text, what it does]...]; false stands for none.
 export function menu(label, items) {

@@ -79,7 +79,9 @@ const namedBy = (rule) =>
 
 /**
  * Returns the changes that add the segments of a copied rule to the target environment, if missing.
- * @type {(rule: any, from: string, to: string) => Promise<any[]>}
+ * Shared segments are reviewed first and alone, because a project's approvers cannot approve a draft
+ * that has one. The result is null unless they are published.
+ * @type {(rule: any, from: string, to: string) => Promise<any[] | null>}
  */
 export const missingSegments = async (rule, from, to) => {
   const needed = new Set(namedBy(rule));
@@ -94,10 +96,17 @@ export const missingSegments = async (rule, from, to) => {
       `The flag needs the shared segment ${shared[0][0]}, which ${to} lacks. Ask an ` +
         "administrator to add it, or use a segment of the project.",
     );
-  return [
-    ...missing.filter((x) => !x.shared).map((x) => ownChange(to, x.name, undefined, x.definition)),
-    ...(shared.length ? [await sharedChange(to, Object.fromEntries(shared))] : []),
-  ];
+  if (shared.length) {
+    const done = await review({
+      items: [await sharedChange(to, Object.fromEntries(shared))],
+      what: `shared segments in ${to}`,
+      summary: `The flag needs shared segments that ${to} lacks. It is copied in the next step.`,
+    });
+    if (!done || done.draft) return null;
+  }
+  return missing
+    .filter((x) => !x.shared)
+    .map((x) => ownChange(to, x.name, undefined, x.definition));
 };
 
 /**

@@ -156,7 +156,8 @@ export function trial(name, environment, lookUp, mark) {
   let definition;
   /** @type {Map<string, boolean>} */
   let attributes = new Map();
-  let asked = 0;
+  let asked = 0,
+    isEdited = false;
 
   function context() {
     const all = Object.create(null);
@@ -204,18 +205,19 @@ export function trial(name, environment, lookUp, mark) {
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
       // Trying a definition requires read permission on its prerequisites and segments. The
-      // published definition does not, so fall back to it.
+      // published definition does not, but its result says nothing about an edit.
       const published =
         /** @type {any} */ (e).status === 403 &&
+        !isEdited &&
         (await call("POST", url, { context: context() }).catch(() => null));
-      if (published) {
-        scope.textContent = "as published";
+      if (mine !== asked) return;
+      mark("none");
+      if (published)
         return refill(
           result,
           h("p", { class: "result" }, `Result: ${published.variant ?? "no variant"}`),
           published.trace.map(sentence).join(" "),
         );
-      }
       refill(result, h("p", { class: "problem" }, /** @type {Error} */ (e).message));
     }
   }
@@ -228,7 +230,9 @@ export function trial(name, environment, lookUp, mark) {
       sessionStorage.setItem(KEPT, JSON.stringify(typed));
       soon();
     };
-    return field(attribute === USER ? "User ID" : attribute, box);
+    // Flags of older releases can have spaces around an attribute, which a label would hide.
+    const label = attribute === attribute.trim() ? attribute : `“${attribute}”, with the space`;
+    return field(attribute === USER ? "User ID" : label, box);
   }
   return {
     node: card("Try it", padded(fields, result), scope),
@@ -237,6 +241,7 @@ export function trial(name, environment, lookUp, mark) {
     show(d, edited) {
       const before = [...attributes.keys()];
       definition = d;
+      isEdited = edited;
       attributes = attributesOf(d, lookUp);
       scope.textContent = edited ? "includes your change" : "as published";
       if (!same(before, [...attributes.keys()]))

@@ -2,7 +2,8 @@
 import { h, button, field, dialog, note, sentence } from "./dom.js";
 import { faultsOf, messageOf } from "./refusal.js";
 
-/** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
+/** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[],
+ *   audited?: boolean}} */
 let me = { user: null, authentication: false, admin: true, roles: [] };
 let asking = null,
   ended = null; // the session that the open sign-in dialog will replace
@@ -236,6 +237,7 @@ async function ask(why) {
   return Boolean(
     await dialog({
       title: "Sign in",
+      disposable: true,
       body: [
         why ? h("p", { class: "hint" }, why) : null,
         methods

@@ -1,5 +1,5 @@
 // The frame: opens the view that the address names, and handles Back, the session and the keyboard.
-import { h, ago, clock, complain, dialog } from "./dom.js";
+import { h, ago, clock, complain, dialog, leaveDialog, openDialogs } from "./dom.js";
 import { health, onHealth, recheck, signedInUser, watchHealth } from "./health.js";
 import {
   comeBack,
@@ -17,7 +17,7 @@ import { empty, facts, phone } from "./parts.js";
 import { enterProject } from "./project.js";
 import { startAddress } from "./projects.js";
 import { reconnect } from "./stream.js";
-import { discardAllUnsaved } from "./unsaved.js";
+import { agreesToDiscardAll, discardAllUnsaved } from "./unsaved.js";
 import { View } from "./view.js";
 import { VIEWS } from "./views.js";
 
@@ -84,11 +84,17 @@ async function route(anew = false) {
 
 // Back closes the top dialog and stays in the view. Only entries that were visited have a state;
 // a new address closes all dialogs.
-function navigated(e) {
-  const open = [...document.querySelectorAll("dialog[open]")];
+async function navigated(e) {
+  const open = openDialogs(),
+    { hash } = location;
   if (e.state && open.length) {
-    open.at(-1).close();
     history.pushState({ first: false }, "", view.address());
+    return leaveDialog(open.at(-1));
+  }
+  // A dialog that is being submitted may itself lead on to its result.
+  if (open.some((x) => x.dataset.work) && !open.at(-1).querySelector("[aria-busy=true]")) {
+    history.replaceState({ first: false }, "", view.address());
+    if (await leaveDialog(...open)) location.hash = hash;
     return;
   }
   for (const x of open) x.close();
@@ -101,6 +107,7 @@ addEventListener(
 );
 
 async function signOut() {
+  if (!(await agreesToDiscardAll())) return;
   await logout();
   discardAllUnsaved();
   sessionStorage.clear(); // holds the context that was typed to try a flag

@@ -49,6 +49,7 @@ const showSecret = (name, secret) =>
     title: `The secret of ${name}`,
     wide: true,
     cancel: "I have saved it",
+    once: true,
     body: [
       h("p", {}, "It is shown only now. Your receiver checks each request's signature with it."),
       h(

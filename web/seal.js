@@ -31,6 +31,7 @@ async function init() {
     title: "The shares",
     wide: true,
     cancel: "I have saved them",
+    once: true,
     body: [
       h(
         "p",

@@ -28,7 +28,6 @@ import {
   group,
   head,
   hint,
-  iconButton,
   input,
   link,
   padded,
@@ -43,159 +42,38 @@ import { followRotations } from "./rotations.js";
 import { labelled, mayAskWhoCan, secretEnvironments, secretFolders, titleIn } from "./scope.js";
 import { sealBanner, sealStatus } from "./seal.js";
 import { TYPING_MS, searchServer } from "./search.js";
+import { secretUrl, writeSecret } from "./secret_form.js";
 import { secretUsers } from "./secret_users.js";
-import { escapePath } from "./store.js";
-import { parse, syntaxFaults } from "./value.js";
 import { address } from "./view.js";
 import { whoCanReveal } from "./who_can.js";
 
 const SHOWN_MS = 30000;
 const LIST_MAX = 10000;
-const RANDOM_BYTES = 24;
 
-const urlOf = (path, query) => `/v1/secrets/${escapePath(path)}?${queryOf(query)}`;
 const isDeleted = (v) => v.deleted_at_ms && v.deleted_at_ms <= Date.now();
 const isReadable = (v) => !v.destroyed && !isDeleted(v);
-const isPadded = (text) => text !== text.trim();
-const randomText = () =>
-  btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(RANDOM_BYTES))))
-    .replace(/\+/g, "-")
-    .replace(/\//g, "_");
-
-// Old values are never put into the document. A field that is left empty keeps its own.
-// Keeping it takes a read of the current version, which the audit log records.
-function fieldRow(oldName, oldValue) {
-  const name = input(oldName),
-    old = oldName !== undefined;
-  const value = h("textarea", {
-    rows: "1",
-    class: "mono",
-    spellcheck: "false",
-    autocomplete: "off",
-    placeholder: old && "unchanged",
-    "aria-label": old && `Value of ${oldName}`,
-  });
-  const isJson = typeof (oldValue ?? "") !== "string";
-  const nameField = field("Name", name),
-    valueField = field("Value", value, isJson ? "As JSON" : "");
-  function entered() {
-    if (old && !value.value) return oldValue;
-    if (isJson && syntaxFaults("json", value.value).length)
-      valueField.refuse("This is not JSON. To store text, put it in double quotes.");
-    return isJson ? parse(value.value) : value.value;
-  }
-  const node = h(
-    "div",
-    { class: "secret-field" },
-    nameField,
-    valueField,
-    h(
-      "span",
-      { class: "with" },
-      rowButton("Generate", () => (value.value = randomText()), `Generate ${oldName ?? "a value"}`),
-      iconButton("close", `Remove ${oldName ?? "this field"}`, () => node.remove()),
-    ),
-  );
-  return Object.assign(node, {
-    nameField,
-    oldName,
-    entry: () => [name.value, entered()],
-  });
-}
-
-// `folder` selects the environment of a project's new secret. With `proposes`, it makes a draft.
-async function write(namespace, path, version, old, folder, proposes = false) {
-  const name = input(path, { autofocus: true }),
-    full = () => (folder ? `${folder.value}/` : "") + name.value,
-    nameField = field("Path", name, "Slashes group secrets, as in db/main.");
-  const rows = h(
-    "div",
-    { class: "group" },
-    Object.entries(old ?? {}).map((x) => fieldRow(...x)),
-  );
-  const add = () => rows.appendChild(fieldRow()).querySelector("input").focus();
-  const warn = (e) =>
-    [...rows.querySelectorAll("textarea")].some((x) => x.value) && e.preventDefault();
-  if (!rows.firstChild) add();
-  addEventListener("beforeunload", warn);
-  const advice = old
-    ? "Fields that you leave empty keep their value."
-    : `Version ${version} is deleted or destroyed. Enter all fields, or roll back first.`;
-  const done = await dialog({
-    title: proposes ? "Propose a secret" : version ? `New version of ${path}` : "New secret",
-    action: proposes ? "Propose" : "Store",
-    wide: true,
-    body: [
-      version
-        ? hint(advice)
-        : h("div", { class: "fields" }, nameField, folder && field("Environment", folder)),
-      proposes && hint("It replaces all fields of an existing secret. Reviewers see their names."),
-      rows,
-      addButton("Field", add, "small"),
-    ],
-    submit() {
-      const data = new Map();
-      if (!name.value || name.value.endsWith("/")) nameField.refuse("A secret needs a path.");
-      // Lists do not show such spaces. Names that are already stored may keep them.
-      if (!version && name.value.split("/").some(isPadded))
-        nameField.refuse("Remove the spaces at the start or end of the path, or next to a slash.");
-      for (const row of rows.children) {
-        const [key, value] = row.entry();
-        if (!key && value) row.nameField.refuse("This value needs a name.");
-        if (key !== row.oldName && isPadded(key))
-          row.nameField.refuse("Remove the spaces at the start or end of the name.");
-        if (data.has(key)) row.nameField.refuse(`${key} appears twice.`);
-        if (key) data.set(key, value);
-      }
-      if (!data.size) throw new Error("A secret needs at least one field.");
-      if (proposes)
-        return call("POST", "/v1/txn?as=draft", [
-          { kind: "secret", namespace, path: full(), data: Object.fromEntries(data) },
-        ]);
-      return call("PUT", urlOf(full(), { namespace, version }), {
-        data: Object.fromEntries(data),
-      }).catch((e) => {
-        if (e.status === 412 && !version) nameField.refuse(`${full()} exists already.`);
-        throw e.status === 412
-          ? new Error(
-              "Somebody stored a newer version meanwhile. " +
-                "Copy what you typed, and start again from theirs.",
-            )
-          : e;
-      });
-    },
-  });
-  removeEventListener("beforeunload", warn);
-  const warning = done?.warning ? ` Warning: ${done.warning}.` : "";
-  if (done && proposes) note(`Draft ${done.id} is proposed.${warning}`);
-  else if (done) note(`${done.path} is stored as version ${done.version}.${warning}`);
-  return done;
-}
 
 /** @param {import("./scope.js").Project} project */
 export async function proposeSecret(project) {
   const folders = secretFolders(project).filter((x) =>
       [x, `${project.name}.${x}`].some((name) => project.reviewed.includes(name)),
     ),
-    draft = await write(project.name, "", 0, undefined, select("", folders, folders[0]), true);
+    folder = select("", folders, folders[0]),
+    draft = await writeSecret({ namespace: project.name, folder, proposes: true });
   if (draft) location.hash = address("drafts", { project: project.name, id: draft.id });
 }
 
 async function reveal(namespace, path, version, place) {
   const why = input(),
     whyField = field("Reason", why, "The audit log records it with your name.");
+  const { audited } = who();
+  // A namespace can require a reason even if there is no log to keep it.
+  const reason = () => (audited ? why.value.trim() || whyField.refuse("Enter a reason.") : "none");
   const found = await dialog({
     title: `Reveal ${path}, version ${version}?`,
     action: "Reveal",
-    body: whyField,
-    submit: () =>
-      get(
-        urlOf(path, {
-          namespace,
-          version,
-          reason: why.value.trim() || whyField.refuse("Enter a reason."),
-        }),
-      ),
+    body: audited ? whyField : h("p", {}, "This server has no audit log to record who reads it."),
+    submit: () => get(secretUrl(path, { namespace, version, reason: reason() })),
   });
   if (!found) return;
   const values = Object.entries(found.data).map(([name, value]) => {
@@ -219,7 +97,7 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
   const versions = secret.versions.toSorted((a, b) => b.version - a.version),
     close = () => view.set({ path: "" });
   const send = (method, query) =>
-    call(method, urlOf(path, { namespace, ...query }), method === "POST" ? {} : undefined);
+    call(method, secretUrl(path, { namespace, ...query }), method === "POST" ? {} : undefined);
   const rollback = { action: "rollback", version: secret.current_version, reason: "to roll back" };
   const confirm = async (action, what, text, submit, said) =>
     (await dialog({
@@ -291,13 +169,14 @@ function drawSecret(view, namespace, path, secret, usersOf, rotation, changed) {
     );
   }
   async function rotate() {
-    const now = await get(urlOf(path, { namespace, metadata: true }));
+    const now = await get(secretUrl(path, { namespace, metadata: true }));
     const version = now.current_version;
     // Older versions are never copied: they may hold a password that was replaced after a leak.
-    const old = now.versions.some((v) => v.version === version && isReadable(v))
-      ? await get(urlOf(path, { namespace, version, reason: "to write a new version" }))
+    const query = { namespace, version, fields: true, reason: "to write a new version" };
+    const { fields } = now.versions.some((v) => v.version === version && isReadable(v))
+      ? await get(secretUrl(path, query))
       : {};
-    if (await write(namespace, path, version, old.data)) changed();
+    if (await writeSecret({ namespace, path, version, fields })) changed();
   }
   // In a project, a reference names the folder of whichever environment is being read.
   const environment =
@@ -442,7 +321,7 @@ export function secrets(view) {
   async function create() {
     const choices = project && labelled(project, secretEnvironments(project, "write")),
       where = project && select("", choices, view.get("environment"));
-    const done = !maker.hidden && (await write(namespace(), "", 0, undefined, where));
+    const done = !maker.hidden && (await writeSecret({ namespace: namespace(), folder: where }));
     if (done) (view.go({ path: done.path }), read());
   }
   async function rekey() {
@@ -517,7 +396,7 @@ export function secrets(view) {
     list.choose(path);
     if (!path) return view.closeDrawer();
     try {
-      const secret = await get(urlOf(path, { namespace: namespace(), metadata: true }));
+      const secret = await get(secretUrl(path, { namespace: namespace(), metadata: true }));
       if (mine === opening)
         drawSecret(view, namespace(), path, secret, usersOf, rotations.panel(), changed);
     } catch (e) {

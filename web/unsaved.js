@@ -1,5 +1,6 @@
 // Keeps unpublished edits in this browser's storage, separately for each user. It is never used for
 // secrets.
+import { h, askToDiscard, plural } from "./dom.js";
 import { exact, who } from "./http.js";
 
 const PREFIX = "confman.unsaved.";
@@ -31,6 +32,25 @@ export const keepUnsaved = (id, edit) => {
     overflow.set(keyOf(id), edit);
   }
 };
+
+addEventListener("beforeunload", (e) => overflow.size > 0 && e.preventDefault());
+
+/** Asks before a sign-out if the user has edits, and names them. */
+export async function agreesToDiscardAll() {
+  const mine = [...Object.keys(localStorage), ...overflow.keys()]
+    .filter((key) => key.startsWith(PREFIX))
+    .map((key) => JSON.parse(key.slice(PREFIX.length)))
+    .filter(([user]) => user === who().user)
+    .map(([, kind, ...place]) => `${kind} ${place.reverse().join(" in ")}`.trim());
+  if (!mine.length) return true;
+  const names = mine.sort().map((x) => h("li", {}, x));
+  return askToDiscard(
+    `Sign out and discard ${plural(mine.length, "unpublished edit")}?`,
+    h("ul", { class: "card rows" }, names),
+    "Stay signed in",
+    "Discard and sign out",
+  );
+}
 
 /** Discards the edits of all users. They contain values, which must not outlast a sign-out. */
 export function discardAllUnsaved() {

@@ -152,6 +152,7 @@ module.exports = {
     await page.evaluate(() => sessionStorage.setItem("confman.trial", '{"email":"private"}'));
     assert.match(await stored(), /private\/key/);
     await page.hit("root: sign out");
+    await page.hit("Discard and sign out");
     await page.getByRole("dialog", { name: "Sign in" }).waitFor();
     assert.doesNotMatch(await stored(), /private/);
     assert.match(await stored(), /confman\.theme/);

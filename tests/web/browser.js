@@ -81,7 +81,12 @@ function addActions(page) {
   page.keys = async (...all) => {
     for (const key of all) await page.keyboard.press(key);
   };
-  page.visit = (hash) => page.evaluate((to) => (location.hash = to), hash);
+  // A filled dialog is cancelled first, because the page would ask before it drops one.
+  page.visit = (hash) =>
+    page.evaluate((to) => {
+      for (const x of document.querySelectorAll("dialog[data-work]")) x.close();
+      location.hash = to;
+    }, hash);
   page.signIn = async (user, password) => {
     await page.getByRole("dialog", { name: "Sign in" }).waitFor();
     await page.enter("User", user);
