@@ -2,6 +2,7 @@
 // secrets.
 import { h, askToDiscard, plural } from "./dom.js";
 import { exact, who } from "./http.js";
+import { verdict } from "./parts.js";
 
 const PREFIX = "confman.unsaved.";
 
@@ -43,10 +44,10 @@ export async function agreesToDiscardAll() {
     .filter(([user]) => user === who().user)
     .map(([, kind, ...place]) => `${kind} ${place.reverse().join(" in ")}`.trim());
   if (!mine.length) return true;
-  const names = mine.sort().map((x) => h("li", {}, x));
+  const names = mine.sort().map((x) => verdict("warn", x));
   return askToDiscard(
     `Sign out and discard ${plural(mine.length, "unpublished edit")}?`,
-    h("ul", { class: "card rows" }, names),
+    h("ul", { class: "verdicts" }, names),
     "Stay signed in",
     "Discard and sign out",
   );

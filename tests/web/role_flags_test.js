@@ -154,7 +154,7 @@ module.exports = {
     await root("POST", `${path}&action=patch`, { data: { user: "theirs" } });
     await page.hit("Store");
     await page.see("Version 3 was stored meanwhile. Store again");
-    await look(page, "secret-conflict", "Store again");
+    if (PICTURES) await look(page, "secret-conflict", "Store again");
     await page.hit("Store");
     await page.see("dev/db is stored as version 4.");
     const { user, password: mine } = (await app("GET", path)).data;
@@ -176,19 +176,21 @@ module.exports = {
       reads.map((x) => x.split(", ")[1]),
       ["version 1 “a test”", "version 2 “to check a write that got no response”"],
     );
-    await look(page, "audit-versions", "version 4");
+    if (PICTURES) await look(page, "audit-versions", "version 4");
 
-    await page.route("**/v1/me", async (route) => {
-      const json = await (await route.fetch()).json();
-      await route.fulfill({ json: { ...json, audited: false } });
-    });
+    const json = { ...(await shop.as.owner("GET", "me")), audited: false };
+    await page.route("**/v1/me", (route) => route.fulfill({ json }));
     await page.visit("#/secrets?project=kept&path=dev/db");
+    await page.hit("New version…");
+    await page.enter("Value of user", "reloaded");
+    const asked = [];
+    page.once("dialog", (x) => (asked.push(x.type()), x.accept()));
     await page.reload();
+    assert.deepStrictEqual(asked, ["beforeunload"]);
+    for (const name of ["Reveal version 4", "Reveal"]) await page.hit(name);
+    await page.see("theirs");
     await page.hit("Reveal version 4");
     await look(page, "reveal-unaudited", "This server has no audit log");
-    await page.hit("Reveal");
-    await page.see("theirs");
-    await page.unrouteAll({ behavior: "ignoreErrors" });
     await close(page);
   },
 };
