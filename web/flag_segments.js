@@ -79,8 +79,8 @@ const namedBy = (rule) =>
 
 /**
  * Returns the changes that add the segments of a copied rule to the target environment, if missing.
- * Shared segments are reviewed first and alone, because a project's approvers cannot approve a draft
- * that has one. The result is null unless they are published.
+ * Shared segments are reviewed first and alone, because a project's approvers cannot approve a
+ * draft that has one. The result is null unless they are published.
  * @type {(rule: any, from: string, to: string) => Promise<any[] | null>}
  */
 export const missingSegments = async (rule, from, to) => {
