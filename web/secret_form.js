@@ -74,6 +74,7 @@ function fieldRow(oldName, type = "string") {
     value.value = randomText();
     value.dispatchEvent(new Event("input", { bubbles: true }));
   }
+  /** @type {HTMLElement} */
   const node = h(
     "div",
     { class: "secret-field" },
@@ -151,7 +152,7 @@ export async function writeSecret({ namespace, path, version = 0, fields, folder
       return call("POST", "/v1/txn?as=draft", [{ kind: "secret", namespace, path: full(), data }]);
     const url = secretUrl(full(), { namespace, version, action: fields && "patch" });
     return call(fields ? "POST" : "PUT", url, { data }).catch((e) => {
-      unanswered ||= !e.status || e.status >= 500;
+      if (!e.status || e.status >= 500) unanswered = true;
       return e.status === 412 ? conflict(data) : Promise.reject(e);
     });
   }

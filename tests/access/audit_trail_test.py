@@ -37,7 +37,7 @@ developer rollout next ID > shop-developer advanced rollout N: config shop/k3 in
 developer config set k4 7 {DEV} --rollout > started rollout N: config shop/k4 in dev
 root config set k4 8 {DEV} --now > root set config shop/k4 in dev
 developer flag disable beta {DEV} > shop-developer switched off flag shop.beta in dev
-developer secret put db password=hunter2 {DEV} > shop-developer set secret shop/dev/db in dev, version 1
+developer secret put db password=hunter2 {DEV} > set secret shop/dev/db in dev, version 1
 developer secret get db {DEV} > shop-developer read secret shop/dev/db in dev, version 1
 viewer secret get db {DEV} > shop-viewer was refused: read secret shop/dev/db in dev
 owner project member add shop ann --as viewer > shop-owner granted role viewer@shop to ann

@@ -407,6 +407,8 @@ static enum err check_write_parameters(struct reading *r)
 {
     bool posts = span_is(r->http->method, "POST");
     const char *implied = r->call->deletes ? "delete" : r->call->writes ? "put" : "get";
+    if (r->fields && r->ask->verb != SECRET_SUBKEYS)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "fields is only for reading a version");
     if (r->action.len && !posts && !span_is(r->action, implied))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "action needs the method POST");
     if (!posts && !r->call->writes && !r->call->deletes)
@@ -427,7 +429,8 @@ static enum err read_verb(struct reading *r, bool of_one)
     } else if (span_is(method, "DELETE")) {
         a->verb = r->all ? SECRET_REMOVE : SECRET_DELETE;
     } else if (!span_is(method, "POST")) {
-        a->verb = of_one        ? r->metadata ? SECRET_VERSIONS : SECRET_GET
+        enum secret_verb get = r->fields ? SECRET_SUBKEYS : SECRET_GET;
+        a->verb = of_one        ? r->metadata ? SECRET_VERSIONS : get
                   : r->metadata ? SECRET_SETTINGS_GET
                                 : SECRET_LIST;
     } else {
@@ -442,9 +445,6 @@ static enum err read_verb(struct reading *r, bool of_one)
         a->verb = actions[i].verb;
         a->rolls_back = a->verb == SECRET_PUT;
     }
-    if (r->fields && a->verb != SECRET_GET)
-        return http_refuse(r->detail, ERR_BAD_REQUEST, "fields is only for reading a version");
-    a->verb = r->fields ? SECRET_SUBKEYS : a->verb;
     enum err e = check_write_parameters(r);
     if (e != ERR_OK)
         return e;
