@@ -1,6 +1,7 @@
 /* Stores the journal of administrative changes, and saves it in checkpoints; see journal.h. */
 #include "core/journal/journal.h"
 #include "base/check.h"
+#include "core/journal/receipts.h"
 
 #define DAY_MS (INT64_C(24) * 3600 * 1000)
 
@@ -14,6 +15,7 @@ struct journal {
     uint64_t cluster;
     int64_t expected_ms;
     struct buf expected;
+    struct receipts receipts;
 };
 
 struct journal *journal_open(struct alloc *alloc)
@@ -22,6 +24,7 @@ struct journal *journal_open(struct alloc *alloc)
     j->alloc = alloc;
     buf_open(&j->bytes, alloc);
     buf_open(&j->expected, alloc);
+    receipts_open(&j->receipts, alloc);
     return j;
 }
 
@@ -31,6 +34,7 @@ void journal_close(struct journal *j)
         mem_free(j->alloc, j->starts, JOURNAL_LINES_MAX * sizeof(*j->starts));
     buf_close(&j->bytes);
     buf_close(&j->expected);
+    receipts_close(&j->receipts);
     mem_free(j->alloc, j, sizeof(*j));
 }
 
@@ -140,6 +144,11 @@ void journal_set_cluster_id(struct journal *j, uint64_t cluster)
     j->cluster = cluster;
 }
 
+struct receipts *journal_receipts(struct journal *j)
+{
+    return &j->receipts;
+}
+
 void journal_save(const struct journal *j, struct buf *out)
 {
     buf_u64(out, j->cluster);
@@ -148,6 +157,8 @@ void journal_save(const struct journal *j, struct buf *out)
     buf_varint(out, j->n);
     if (j->n)
         buf_span(out, span_from(buf_all(&j->bytes), *start_of(j, 0)));
+    if (j->receipts.oldest) /* Release 0.4 does not know them. */
+        receipts_save(&j->receipts, out);
 }
 
 enum err journal_load(struct journal *j, struct span *in)
@@ -165,5 +176,5 @@ enum err journal_load(struct journal *j, struct span *in)
             return ERR_CORRUPT;
         append(j, &line);
     }
-    return ERR_OK;
+    return in->len ? receipts_load(&j->receipts, in) : ERR_OK;
 }

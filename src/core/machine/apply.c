@@ -7,6 +7,7 @@
 #include "core/machine/long.h"
 #include "core/machine/projects.h"
 #include "core/machine/shared.h"
+#include "core/journal/receipts.h"
 #include "core/machine/journaling.h"
 #include "core/machine/users.h"
 #include "core/project/project.h"
@@ -509,7 +510,7 @@ void machine_level_begins(struct machine *m)
     /* A region can have received projects while its members did not know them. */
     if (m->level >= MACHINE_LEVEL_0_4)
         auth_set_source(m->auth,
- m->level >= MACHINE_LEVEL_0_5 ? project_derive : project_derive_0_4, m->kv);
+                        m->level >= MACHINE_LEVEL_0_5 ? project_derive : project_derive_0_4, m->kv);
     if (m->level >= MACHINE_LEVEL_0_5)
         auth_narrow_schemas(m->auth);
 }
@@ -728,13 +729,39 @@ void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, stru
     machine_skip(m, index, term);
 }
 
+/* A region keeps its own receipts, which cover the writes of other regions too. */
+static bool gets_receipt(const struct machine *m, const struct request *r)
+{
+    return r->id && !m->region && m->level >= MACHINE_LEVEL_0_5;
+}
+
+static void add_receipt(const struct apply *a)
+{
+    struct machine *m = a->machine;
+    const struct request *r = a->request;
+    if (!gets_receipt(m, r) || a->reply->err ||
+        (r->type == REQUEST_TXN && !a->reply->txn.succeeded && !a->n_changes))
+        return;
+    struct receipts *all = journal_receipts(m->journal);
+    receipts_expire(all, a->command->now_ms - REGION_REQUEST_MS);
+    receipts_add(all, span_of(r->id, RECEIPT_ID_BYTES), kv_revision(m->kv), a->command->now_ms);
+}
+
 static enum err check_conditions(const struct machine *m, const struct request *r,
                                  struct arena *arena)
 {
+    if (gets_receipt(m, r) && receipts_find(journal_receipts(m->journal), r->id))
+        return ERR_REGION_REPEATED;
     if (r->fence && !kv_compares_hold(m->kv, &r->fence->condition))
         return ERR_PRECONDITION;
     bool of_auth = r->goal || request_changes_users_or_roles(r->type);
     return of_auth ? machine_check_projects(m, r, arena) : ERR_OK;
+}
+
+static bool may_be_long(const struct apply *a)
+{
+    const struct request *r = a->request;
+    return !a->group && !r->goal && !r->basis && !must_put_fence(r) && !gets_receipt(a->machine, r);
 }
 
 enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct span command,
@@ -758,9 +785,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = check_conditions(m, &c.request, arena);
     *changes = NULL;
     *n_changes = 0;
-    bool may_be_long =
-        !a.group && !c.request.goal && !c.request.basis && !must_put_fence(&c.request);
-    if (reply->err == ERR_OK && may_be_long &&
+    if (reply->err == ERR_OK && may_be_long(&a) &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
     struct journaling_prior_state before = journaling_capture_state(m);
@@ -773,6 +798,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         machine_follow_projects(m, &c, a.changes, a.n_changes, a.group != 0);
         machine_follow_groups(m, &c, a.group != 0);
         usage_follow(m->usage, m->kv, a.changes, a.n_changes);
+        add_receipt(&a);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

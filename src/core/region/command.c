@@ -248,7 +248,7 @@ static enum err do_clock(struct execution *x)
 {
     record_cluster_identity(x);
     x->s->clock_ms = x->now_ms;
-    region_expire_request_ids(x->s, x->now_ms - REGION_REQUEST_MS);
+    receipts_expire(&x->s->receipts, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
 
@@ -272,7 +272,7 @@ static enum err do_stable(struct execution *x)
         return ERR_REGION_PENDING;
     region_advance_stable_version_vector(s, x->c->group, &v);
     region_purge_tombstones(s, x->c->group, x->now_ms);
-    region_expire_request_ids(s, x->now_ms - REGION_REQUEST_MS);
+    receipts_expire(&s->receipts, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
 

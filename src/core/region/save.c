@@ -43,12 +43,7 @@ struct region_snapshot *region_state_begin_checkpoint_save(struct region_state *
         buf_varint(out, g->entries);
         buf_sized(out, buf_all(&g->heads));
     }
-    buf_varint(out, s->memos.n);
-    for (const struct request_memo *m = s->memo_first; m; m = m->next) {
-        buf_sized(out, span_of(m->id, sizeof(m->id)));
-        buf_varint(out, (uint64_t)m->revision);
-        buf_varint(out, (uint64_t)m->at_ms);
-    }
+    receipts_save(&s->receipts, out);
     for (size_t i = 0; i < s->rows.n; i++) {
         save_hash_run(i, &s->rows.items[i].oldest, out);
         save_hash_run(i, &s->rows.items[i].newest, out);
@@ -133,12 +128,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         g->entries = decoder_read_varint(&in);
         buf_span(&g->heads, decoder_read_length_prefixed(&in, INT32_MAX));
     }
-    for (size_t n = decoder_read_item_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0;
-         n--) {
-        struct span id = decoder_read_length_prefixed(&in, REGION_REQUEST_BYTES);
-        int64_t revision = (int64_t)decoder_read_varint(&in);
-        region_remember_request_id(s, id, revision, (int64_t)decoder_read_varint(&in));
-    }
+    in.bad = in.bad || receipts_load(&s->receipts, &in.rest) != ERR_OK;
     while (in.rest.len && !in.bad)
         load_hash_run(s, &in);
     arena_reset(&s->out);

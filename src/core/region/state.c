@@ -17,7 +17,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         buf_open(&s->groups[i].heads, alloc);
     non_kv_items_init(s);
-    map_open(&s->memos, alloc);
+    receipts_open(&s->receipts, alloc);
     arena_open(&s->out, alloc);
     buf_open(&s->scratch, alloc);
     return s;
@@ -43,8 +43,7 @@ void region_state_close(struct region_state *s)
         VEC_CLOSE(&g->rows, s->alloc);
         buf_close(&g->heads);
     }
-    region_expire_request_ids(s, INT64_MAX);
-    map_close(&s->memos);
+    receipts_close(&s->receipts);
     VEC_CLOSE(&s->rows, s->alloc);
     VEC_CLOSE(&s->pins, s->alloc);
     VEC_CLOSE(&s->written, s->alloc);
@@ -241,47 +240,18 @@ void version_vector_read_from_decoder(struct decoder *in, struct version_vector 
 
 /* ---- request ids ---- */
 
-static uint64_t memo_key(const uint8_t *id)
-{
-    return hash_bytes(span_of(id, REGION_REQUEST_BYTES), 0);
-}
+_Static_assert((int)REGION_REQUEST_BYTES == RECEIPT_ID_BYTES &&
+                   (int)REGION_REQUESTS_MAX == RECEIPTS_MAX,
+               "region.h states the limits of receipts");
 
-void region_expire_request_ids(struct region_state *s, int64_t before_ms)
+static const struct receipt *find_request(const struct region_state *s, const uint8_t *id)
 {
-    struct request_memo *m;
-    while ((m = s->memo_first) && (m->at_ms <= before_ms || s->memos.n > REGION_REQUESTS_MAX)) {
-        CHECK(map_get(&s->memos, memo_key(m->id)) == m);
-        s->memo_first = m->next;
-        map_remove(&s->memos, memo_key(m->id));
-        mem_free(s->alloc, m, sizeof(*m));
-    }
-}
-
-void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
-                                int64_t at_ms)
-{
-    if (id.len != REGION_REQUEST_BYTES || map_get(&s->memos, memo_key(id.data)))
-        return;
-    struct request_memo *m = mem_zero(s->alloc, sizeof(*m));
-    memcpy(m->id, id.data, id.len);
-    m->revision = revision;
-    m->at_ms = at_ms;
-    CHECK(!s->memo_first || !s->memo_last->next);
-    *(s->memo_first ? &s->memo_last->next : &s->memo_first) = m;
-    s->memo_last = m;
-    map_set(&s->memos, memo_key(m->id), m);
-    region_expire_request_ids(s, INT64_MIN);
-}
-
-static const struct request_memo *find_request(const struct region_state *s, const uint8_t *id)
-{
-    const struct request_memo *m = s ? map_get(&s->memos, memo_key(id)) : NULL;
-    return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m : NULL;
+    return s ? receipts_find(&s->receipts, id) : NULL;
 }
 
 int64_t region_find_revision_by_request_id(const struct region_state *s, const uint8_t *request_id)
 {
-    const struct request_memo *m = find_request(s, request_id);
+    const struct receipt *m = find_request(s, request_id);
     return m ? m->revision : 0;
 }
 
@@ -290,7 +260,7 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
  * - The losing write and the request have the same time.
  * - The conflict's key was written at the request's revision. This check tells apart requests made
  *   in the same millisecond, and is skipped if that revision was compacted. */
-static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
+static bool may_be_conflict_of(const struct region_state *s, const struct receipt *m,
                                const struct kv_version *stored, struct arena *arena)
 {
     struct region_conflict c;
@@ -305,8 +275,8 @@ static bool may_be_conflict_of(const struct region_state *s, const struct reques
            (kv_versions(s->kv, c.key, m->revision, &v, 1) && v->mod_revision == m->revision);
 }
 
-static bool has_conflict_at(const struct region_state *s, const struct request_memo *m,
-                            int64_t revision, struct arena *arena)
+static bool has_conflict_at(const struct region_state *s, const struct receipt *m, int64_t revision,
+                            struct arena *arena)
 {
     /* Conflicts are sorted by the losing write's timestamp, which comes from the leader's clock.
      * The request's time comes from another clock, that of the member which proposed it. So start
@@ -334,7 +304,7 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
 bool region_write_may_have_been_discarded(const struct region_state *s, const uint8_t *request_id,
                                           struct arena *arena)
 {
-    const struct request_memo *m = find_request(s, request_id);
+    const struct receipt *m = find_request(s, request_id);
     /* A discarded write leaves a conflict record. Look for that record in the current store. The
      * record may have been deleted by now, so also look in the store as of the revision at which
      * the request was applied. */

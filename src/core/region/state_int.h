@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/map.h"
 #include "base/tree.h"
+#include "core/journal/receipts.h"
 #include "core/keys/keys.h"
 #include "core/region/table/era.h"
 #include "core/region/state.h"
@@ -121,12 +122,6 @@ struct group {
     struct version_vector theirs;
 };
 
-struct request_memo {
-    struct request_memo *next;
-    uint8_t id[REGION_REQUEST_BYTES];
-    int64_t revision, at_ms;
-};
-
 struct region_state {
     struct alloc *alloc;
     struct kv *kv;
@@ -141,8 +136,7 @@ struct region_state {
      * counter total. They are sorted by the key that they belong to. */
     struct tree parts;
     size_t tombstones;
-    struct map memos;
-    struct request_memo *memo_first, *memo_last;
+    struct receipts receipts;
 
     /* The following fields are local to this member, and not replicated. */
     uint64_t tick;
@@ -216,9 +210,6 @@ void region_advance_stable_version_vector(struct region_state *s, uint32_t group
                                           const struct version_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
-void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
-                                int64_t at_ms);
-void region_expire_request_ids(struct region_state *s, int64_t before_ms);
 void version_vector_copy(struct version_vector *to, struct alloc *alloc,
                          const struct version_vector *from);
 void version_vector_read_from_decoder(struct decoder *in,

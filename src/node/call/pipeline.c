@@ -435,7 +435,7 @@ static enum err propose(struct call *call, const struct request *r)
         reserved.reserve = (struct request_reserve){ RESERVE_UPKEEP, true };
         r = &reserved;
     }
-    if (n->machine.regions) {
+    if (n->machine.regions || call->regional) {
         shared = *r;
         r = &shared;
         if (n->subsystems.hooks->regions->propose(call, &shared))

@@ -4,6 +4,7 @@
  * A range delete that is wider than a shared prefix is routed by the keys that this region has. If
  * none is shared, it deletes only local keys and succeeds, even if shared keys are on their way. */
 #include "base/number.h"
+#include "core/journal/receipts.h"
 #include "core/secret/keyring.h"
 #include "node/audit/audit.h"
 #include "node/routing/routing_int.h"
@@ -74,8 +75,21 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
 /* Returns the revision at which this region applied an earlier attempt of the write, or 0. */
 static int64_t earlier_attempt(const struct routing_call_state *x)
 {
-    const struct region_state *s = x->call->node->machine.region;
-    return x->has_id && !x->reads ? region_find_revision_by_request_id(s, x->id) : 0;
+    const struct machine *m = &x->call->node->machine;
+    if (!x->has_id || x->reads)
+        return 0;
+    if (m->region)
+        return region_find_revision_by_request_id(m->region, x->id);
+    const struct receipt *r = receipts_find(journal_receipts(m->journal), x->id);
+    return r ? r->revision : 0;
+}
+
+static bool reject_repetition(const struct routing_call_state *x)
+{
+    int64_t revision = earlier_attempt(x);
+    if (revision)
+        routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
+    return revision > 0;
 }
 
 /* On a standby cluster, rejects a REST write to shared keys before its handler runs. The cluster's
@@ -90,14 +104,12 @@ static bool reject_write_on_standby(const struct routing_call_state *x)
 
 static void run_here(struct routing_call_state *x)
 {
-    int64_t revision = earlier_attempt(x);
     if (call_requires_global_quorum(x->call) && x->call->waiter.dry_run)
         call_answer_dry_run(x->call, "permissions and state, for a GLOBAL_QUORUM write", NULL);
     else if (call_requires_global_quorum(x->call))
         routing_begin_global_quorum_request(x);
-    else if (revision)
-        routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (!reject_write_on_standby(x) && session_check_region_is_fresh_enough(x))
+    else if (!reject_repetition(x) && !reject_write_on_standby(x) &&
+             session_check_region_is_fresh_enough(x))
         x->go_on(x->call);
 }
 
@@ -415,6 +427,18 @@ static bool refuse_mixed_rest(const struct routing_call_state *x)
            routing_reject_if_txn_writes_registry(call);
 }
 
+/* Without regions, the idempotency key is all that matters here. The state machine refuses a
+ * repetition too, but the handler could first report a conflict with the earlier attempt. */
+static bool route_without_regions(struct call *call)
+{
+    struct routing_call_state *x = call->regional;
+    if (!x || !x->id_key.len || !machine_supports(&call->node->machine, FEATURE_0_5) ||
+        !rest_request_modifies_state(call->rest, &call->http))
+        return false;
+    assign_request_id(x, &call->http);
+    return reject_repetition(x);
+}
+
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
@@ -423,7 +447,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
         session_reject_token_if_no_region_table(call))
         return true;
     if (!call->node->machine.regions)
-        return false;
+        return route_without_regions(call);
     struct routing_call_state *x = routing_get_call_state(call);
     bool streams = rest_is_event_stream(c) || c->route == ROUTE_SNAPSHOT;
     if (streams && (wants_home(call) || call->from->relayed)) {
@@ -666,13 +690,10 @@ static bool prepares_keys(const struct call *call, const struct request *r)
  *
  * Of a change in parts, only the last carries the id, so that a retry can finish the change. The
  * earlier writes of a planned change are such parts or have failed, so a known id is a retry's. */
-static void attach_request_id(struct routing_call_state *x, const struct machine *m,
-                              struct request *r)
+static void attach_request_id(struct routing_call_state *x, struct request *r)
 {
     const struct change_set *c = change_of(x->call);
-    if (x->has_id &&
-        (c && c->planner ? !c->n_left
-                         : !(x->proposed && region_find_revision_by_request_id(m->region, x->id))))
+    if (x->has_id && (c && c->planner ? !c->n_left : !(x->proposed && earlier_attempt(x))))
         r->id = x->id;
     x->proposed = true;
 }
@@ -687,6 +708,14 @@ static size_t count_deletions_in_later_parts(const struct call *call, const stru
     return change_set_count(c, c->n).removed - change_set_count(c, c->n - c->n_left).removed;
 }
 
+/* If a change takes several writes, only the last one carries the request ID. Otherwise a retry
+ * after a partial failure would be rejected as a duplicate. */
+static void attach_id_if_final(struct routing_call_state *x, struct request *r)
+{
+    if (!auth_reconcile_is_partial(x->call) && !prepares_keys(x->call, r))
+        attach_request_id(x, r);
+}
+
 static bool on_propose_shared(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
@@ -698,7 +727,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
     if (await_lease(x, r, &v, e))
         return true;
     if (has_written_part(call)) { /* If the state machine refuses it, the error tells the rest. */
-        attach_request_id(x, m, r);
+        attach_request_id(x, r);
         return false;
     }
     v.deletions += count_deletions_in_later_parts(call, r);
@@ -721,16 +750,17 @@ static bool on_propose_shared(struct call *call, struct request *r)
     }
     if (routing_reject_call_if_on_standby(call, ERR_REGION_JOINING))
         return true;
-    /* If a change takes several writes, only the last one carries the request ID.
-     * Otherwise a retry after a partial failure would be rejected as a duplicate. */
-    if (!auth_reconcile_is_partial(call) && !prepares_keys(call, r))
-        attach_request_id(x, m, r);
+    attach_id_if_final(x, r);
     return false;
 }
 
 static bool on_propose(struct call *call, struct request *r)
 {
     bool overrides = call->rest && call->rest->override_region.len;
+    if (!call->node->machine.regions) {
+        attach_id_if_final(call->regional, r);
+        return false;
+    }
     if (refuse_other_type(call))
         return true;
     return overrides ? on_propose_override(call, r) : on_propose_shared(call, r);

@@ -203,7 +203,7 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     *outcome = (uint8_t)region_predict_apply(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
-    region_remember_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
+    receipts_add(&s->receipts, r.request, kv_revision(s->kv) + 1, r.time_ms);
     region_begin_store_txn_if_needed(s, r.time_ms, r.author);
     region_advance_applied_position(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)

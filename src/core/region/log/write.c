@@ -82,7 +82,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
     region_record_encode(&r, &s->scratch);
     region_advance_applied_position(s, group, dot.origin, &r, buf_all(&s->scratch));
     version_vector_close(&r.deps, s->alloc);
-    region_remember_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
+    receipts_add(&s->receipts, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_record_stamp){ hlc, dot.origin, dot.number };
 }
 
