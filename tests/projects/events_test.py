@@ -220,6 +220,11 @@ class EventsTest(ProjectTest):
         self.root.put("maintenance", dict(instance_id=instance))
         (sentence, _, _), = told(self.root, "kind=maintenance")
         self.assertRegex(sentence, "^Maintenance of instance [^/]+ of service web was begun")
+        for on in False, True, False:
+            self.root.put("maintenance", dict(instance_id=instance, on=on))
+        self.root.post("deregister", dict(instance_id=instance))
+        actions = [x.split(" was ")[1][:5] for x, _, _ in told(self.root, "kind=maintenance")]
+        self.assertEqual(actions, ["begun", "ended"] * 2)
 
     def test_the_server_lists_the_kinds(self) -> None:
         rest = self.shop.rest["viewer"]

@@ -108,6 +108,22 @@ static struct events derive_setting(const struct event_write *w)
     return event_list_of_one(e, w->arena);
 }
 
+static bool is_maintained(const struct kv_version *v, struct arena *arena)
+{
+    return jdoc_get_bool(event_parse_object(v, arena), "on");
+}
+
+/* Maintenance that has ended keeps its record, until the instance is removed. */
+static struct events derive_maintenance(const struct event_write *w)
+{
+    struct event e = w->base;
+    bool was = is_maintained(w->before, w->arena), is = is_maintained(w->now, w->arena);
+    e.kind = !is   ? EVENT_MAINTENANCE_DELETED
+             : was ? EVENT_MAINTENANCE_CHANGED
+                   : EVENT_MAINTENANCE_CREATED;
+    return w->before && !was && !is ? (struct events){ NULL, 0 } : event_list_of_one(e, w->arena);
+}
+
 /* No role of a project may read a target's key, which has its URL. */
 static struct events derive_target(const struct event_write *w)
 {
@@ -184,7 +200,7 @@ static const struct source {
     { KEYS_NAMESPACE, EVENT_NAMESPACE_CREATED, name_project, NULL },
     { KEYS_TRANSIT, EVENT_TRANSIT_KEY_CREATED, NULL, NULL },
     { KEYS_ACCOUNT, EVENT_ACCOUNT_CREATED, name_account, NULL },
-    { KEYS_MAINTENANCE, EVENT_MAINTENANCE_CREATED, NULL, NULL },
+    { KEYS_MAINTENANCE, EVENT_MAINTENANCE_CREATED, NULL, derive_maintenance },
     { KEYS_SETTING, EVENT_SETTING_SET, NULL, derive_setting },
     { KEYS_TARGET, EVENT_TARGET_CREATED, name_in_project, derive_target },
     { KEYS_PKI_CA, NO_OBJECT, NULL, derive_pki },
