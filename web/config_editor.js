@@ -152,6 +152,8 @@ export function configDrawer(view, grid, key, environment) {
     errors.textContent = faultCount(faults);
   }
   const item = () => store.item(key, environment, valueOf(type, editor.text()));
+  // The review names the version that the edit began with, so that it shows a conflict.
+  const edit = () => ({ ...item(), from: base?.environment === environment ? base : undefined });
   const check = debounced(CHECK_MS, async () => {
     const text = editor.text(),
       faults = syntaxFaults(type, text);
@@ -176,7 +178,7 @@ export function configDrawer(view, grid, key, environment) {
   async function submit() {
     const faults = syntaxFaults(type, editor.text());
     if (faults.length) return show(faults);
-    if (!go.disabled && (await review({ items: [item()] }))) discard();
+    if (!go.disabled && (await review({ items: [edit()] }))) discard();
   }
   /** @param {string} to @param {string} text */
   function replace(to, text) {

@@ -148,6 +148,7 @@ export function dialog(of) {
         const items = more.map((x) => h("li", {}, x));
         refill(problem, first, items.length > 0 && h("ul", {}, items));
         problem.hidden = Boolean(e.shown);
+        if (e.final) pressed.disabled = true;
       } finally {
         busy = false;
         pressed.ariaBusy = null;

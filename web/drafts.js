@@ -16,7 +16,7 @@ import {
 import { emergencyStanding, reviewsEmergency } from "./emergency.js";
 import { recheck } from "./health.js";
 import { versions } from "./history.js";
-import { call, get, peek, queryOf, who } from "./http.js";
+import { call, get, isRepeated, peek, queryOf, who } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
   banner,
@@ -87,26 +87,20 @@ export const pendingDrafts = async (project) =>
   (await Promise.all(["open", "scheduled"].map((x) => inState(x, project)))).flat();
 export const draftsWaiting = async () => (await inState("open")).length;
 
-let changesSeen = new Map(); // by the revision of a draft's text
+let namesSeen = new Map(); // by the revision of a draft's text
 /**
  * Open and scheduled drafts by "environment/key".
  * @returns {Promise<Map<string, any[]>>}
  */
 export async function openDrafts(kind, project) {
   const all = await pendingDrafts(project);
-  const changes = await Promise.all(
-    all.map(
-      async (d) => changesSeen.get(d.revision) || (await peek(`/v1/drafts/${d.id}`))?.changes,
-    ),
+  const names = await Promise.all(
+    all.map((d) => namesSeen.get(d.revision) || peek(`/v1/drafts/${d.id}?names=true`)),
   );
   const found = new Map();
-  changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
+  namesSeen = new Map(all.map((d, i) => [d.revision, names[i]]));
   all.forEach((d, i) => {
-    for (const x of changes[i] || []) {
-      if (["environment", "schema", "secret", "segment"].includes(x.kind)) continue;
-      const id = `${x.environment || d.environment}/${x.key}`;
-      if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
-    }
+    for (const id of names[i]?.[`${kind}s`] || []) found.set(id, [...(found.get(id) || []), d]);
   });
   return found;
 }
@@ -329,7 +323,9 @@ function drawDraft(view, d, changed) {
     );
   async function say(verb) {
     if (verb === "comment" && !text.value.trim()) textField.refuse("Write a comment first.");
-    await post(verb, { text: text.value.trim() || undefined });
+    await post(verb, { text: text.value.trim() || undefined }).catch(
+      (e) => isRepeated(e) || Promise.reject(e),
+    );
     keepUnsaved(id, null);
     return true;
   }
@@ -374,7 +370,7 @@ function drawDraft(view, d, changed) {
       submit: () =>
         call("DELETE", `/v1/drafts/${d.id}`, undefined, { "if-match": `"${d.edit}"` }).then(close),
     });
-  const renew = () =>
+  const replace = () =>
     call(
       "PUT",
       `/v1/drafts/${d.id}?${queryOf({ revision: d.revision, environment: d.environment })}`,
@@ -384,6 +380,21 @@ function drawDraft(view, d, changed) {
         changes: d.changes.map((x) => ({ ...x, if_version: undefined })),
       },
     );
+  // An approver who takes a draft over loses her say in it.
+  const renew = () =>
+    authors(d).includes(me) || author_may_approve
+      ? replace()
+      : dialog({
+          title: `Become an author of draft ${d.id}?`,
+          body: h(
+            "p",
+            {},
+            `If you propose it again, you cannot approve it. To review it, ask ${d.author} ` +
+              "to propose it again.",
+          ),
+          action: "Propose as author",
+          submit: replace,
+        });
 
   const able = (verb) => d.changes.every((x) => can(verb, { environment: d.environment, ...x }));
   const me = who().user || "anonymous",

@@ -97,8 +97,42 @@ async function once(method, path, body, headers, signal) {
   return JSON.parse((await answer.text()) || "null", exact);
 }
 
-// Whoever is asked to sign in, and does, gets the answer they were after.
+/** @type {Map<string, string>} the idempotency keys of the writes whose outcome is unknown */
+const unanswered = new Map();
+const REPEATED =
+  "This is done already: your earlier attempt succeeded, but its response was lost.";
+
+/**
+ * True if the server has not repeated a write, because an earlier attempt had succeeded.
+ * @param {any} e
+ */
+export const isRepeated = (e) => e.code === "region_repeated";
+
+/**
+ * Sends a request. If a write gets no answer, the same write is next sent with the same idempotency
+ * key, so that no member applies it twice.
+ * @param {string} method @param {string} path @param {any} [body]
+ * @param {Record<string, string>} [headers]
+ * @returns {Promise<any>}
+ */
 export async function call(method, path, body, headers) {
+  if (method === "GET" || /[?&]dry_run=/.test(path)) return signedIn(method, path, body, headers);
+  const write = JSON.stringify([method, path, body, headers]),
+    key = unanswered.get(write) ?? crypto.getRandomValues(new Uint32Array(4)).join("-");
+  try {
+    const done = await signedIn(method, path, body, { ...headers, "idempotency-key": key });
+    unanswered.clear(); // After another write, the same request is a new decision.
+    return done;
+  } catch (e) {
+    if (!e.status || e.status >= 500) unanswered.set(write, key);
+    if (!isRepeated(e)) throw e;
+    unanswered.delete(write);
+    throw Object.assign(e, { message: REPEATED, final: true });
+  }
+}
+
+// Whoever is asked to sign in, and does, gets the answer they were after.
+async function signedIn(method, path, body, headers) {
   for (let tries = 0; ; tries++) {
     const used = me;
     try {

@@ -19,15 +19,16 @@ import {
 } from "./dom.js";
 import { emergencyOffer } from "./emergency.js";
 import { recheck } from "./health.js";
-import { call, find, queryOf } from "./http.js";
+import { call, find, isRepeated, queryOf, selectedProject } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { affectsOthers, reachSentences, reachVerdicts } from "./reach.js";
 import { WAIVERS, faultsOf, placedFaults } from "./refusal.js";
 import { startRollout } from "./rollout_start.js";
 import { shortEnvironment } from "./scope.js";
 import { urlOf } from "./store.js";
+import { address } from "./view.js";
 
-export const TXN_MAX = 60; // changes of one transaction that has a reason
+export const TXN_MAX = 60; // changes of a rollout that has a reason
 const SHOWN_MAX = 200,
   TITLE_MAX = 200; // bytes
 const TITLES = {
@@ -268,6 +269,7 @@ export async function publishNow(items, said, undoable = true) {
     note(warningOf(done) || (await said), undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
+    if (isRepeated(e)) return (note(e.message), {});
     if (!e.status) throw e;
     return review({ items, said });
   }
@@ -398,6 +400,8 @@ export function review({
     approvals,
     reach,
     rebased = 0,
+    conflict = "",
+    proposed,
     judging;
 
   function label() {
@@ -416,7 +420,7 @@ export function review({
   }
   const draw = () =>
     refill(changes, plannedChanges(items, total), Boolean(plan?.warning) && hint(warningOf(plan)));
-  const refusal = (route, as) =>
+  const dryRun = (route, as) =>
     route({ ...consent, as, dry_run: true }).then(
       (answer) => ((approvals = answer.approvals_needed), (reach = answer), null),
       (e) => ((approvals = 0), (reach = e.body), e),
@@ -424,10 +428,16 @@ export function review({
   // A transaction follows what others have changed. A plan must be made again.
   async function catchUp() {
     if (planned) return OUTDATED;
-    const text = await rebase(items);
+    conflict = await rebase(items);
     rebased++;
     draw();
-    return text;
+    return conflict;
+  }
+  async function refusal(route, as) {
+    const e = await dryRun(route, as);
+    if (e?.status !== 412 || planned) return e;
+    await catchUp();
+    return dryRun(route, as);
   }
   const baseOffer = (item) =>
     h(
@@ -442,10 +452,6 @@ export function review({
   async function judge() {
     const lines = [];
     let e = await refusal(write ?? send);
-    if (e?.status === 412 && !planned) {
-      lines.push(verdict("warn", await catchUp()));
-      e = await refusal(send);
-    }
     const denied = e?.status === 403,
       problem = (e && write ? await refusal(send) : e)?.body,
       way = consent.emergency ? "" : problem?.obstacle ? "draft" : problem?.works_as;
@@ -466,7 +472,8 @@ export function review({
     const [waiver, offer] = WAIVERS[e?.code] || [];
     refill(
       verdicts,
-      e ? reasonsOf(e).map((x) => verdict("bad", x)) : passed,
+      conflict && verdict("warn", conflict),
+      e ? reasonsOf(e).map((x) => verdict("bad", x)) : !conflict && passed,
       warningVerdicts(plan),
       !plan &&
         items.some((x) => x.kind === "flag" && !x.op) &&
@@ -497,6 +504,7 @@ export function review({
     }
   }
   async function refused(e) {
+    if (isRepeated(e)) throw e;
     // The checks are out of date, for example because somebody has added a guard. They also run
     // again after the rollout dialog is cancelled, because that dialog may have shown a refusal.
     if (e.shown || (isLasting(e) && ![401, 412].includes(e.status))) await (judging = judge());
@@ -509,11 +517,13 @@ export function review({
     // The user's own words make a better title than the server's.
     const isTitle = reason() !== suggested && new Blob([why.value]).size <= TITLE_MAX,
       query = { ...consent, as: "draft", title: isTitle ? reason() : "" };
-    const { id } = await send(query, reason()).catch(refused).then(requireChange);
+    // If only the schedule fails, another attempt must not propose a second draft.
+    const { id } = (proposed ??= await send(query, reason()).catch(refused).then(requireChange));
     recheck();
     const schedule = `/v1/drafts/${id}:schedule?${queryOf({ force: consent.force })}`;
     if (time)
       await call("POST", schedule, { at: time.toISOString() }).catch((e) => {
+        if (isRepeated(e)) return;
         throw new Error(`Draft ${id} is proposed, but not scheduled. ${e.message}`);
       });
     note(time ? `Draft ${id} is scheduled for ${clock(time)}.` : `Draft ${id} is proposed.`, [
@@ -522,12 +532,16 @@ export function review({
     ]);
     return { draft: id };
   }
-  async function submit() {
-    const seen = rebased + go.textContent;
+  // A click confirms only what the review showed at that moment.
+  async function requireSeen(pressed) {
+    const seen = rebased + pressed.textContent;
     await judging;
     requireUnchanged();
-    if (go.disabled || seen !== rebased + go.textContent)
+    if (pressed.disabled || seen !== rebased + pressed.textContent)
       throw new Error("Read the results of the checks first.");
+  }
+  async function submit() {
+    await requireSeen(go);
     const time = new Date(at.value);
     if (!direct) return propose();
     if (how.value) {
@@ -539,16 +553,23 @@ export function review({
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
     const done = (await (write ?? send)(emergency.query(), reason()).catch(refused)) ?? {};
-    const version = total === 1 && done.items?.[0]?.version;
+    const version = total === 1 && done.items?.[0]?.version,
+      timeline = address("timeline", { project: selectedProject()?.name });
     note(
       warningOf(done) ||
         (await said) ||
         (version
           ? `${subject} is published as version ${version}.`
           : `${plural(done.changed, "change")} published.`),
-      large ? undefined : undoing(items, done),
+      large ? ["Undo in the timeline", () => (location.hash = timeline)] : undoing(items, done),
     );
     return done;
+  }
+  function alreadyDone(e) {
+    if (!isRepeated(e)) throw e;
+    recheck();
+    note(e.message + (atField.hidden ? "" : " The draft is not scheduled yet."));
+    return {};
   }
   draw();
   const form = [verdicts, emergency.node, field("Reason", why), options, atField];
@@ -556,20 +577,16 @@ export function review({
     title: `${verb} ${subject}?`,
     sheet: true,
     action: verb,
-    submit,
+    submit: () => submit().catch(alreadyDone),
     body: [
       summary && h("p", {}, summary),
-      plan &&
-        total > 1 &&
-        h(
-          "p",
-          {},
-          `${plural(total, "change")}: ${kindsOf(plan)}.`,
-          large && " They are written in several transactions, even if you leave this page.",
-        ),
+      plan && total > 1 && h("p", {}, `${plural(total, "change")}: ${kindsOf(plan)}.`),
       total > 3 ? [form, changes] : [changes, form],
     ],
-    other: { action: "Save as draft", submit: async () => (requireUnchanged(), propose()) },
+    other: {
+      action: "Save as draft",
+      submit: async () => (await requireSeen(second), propose().catch(alreadyDone)),
+    },
     begun(...buttons) {
       [go, second] = buttons;
       label();

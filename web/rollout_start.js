@@ -1,10 +1,11 @@
 // The dialog that starts a rollout, with a preview of the clients that each wave would reach.
 import { h, count, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
-import { call, queryOf } from "./http.js";
+import { call, isRepeated, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { measureOf, readMetrics } from "./project_metrics.js";
 import { reachVerdicts } from "./reach.js";
 import { consentFor } from "./refusal.js";
+import { may, mayBelow } from "./rights.js";
 
 /** @type {import("./parts.js").Choice[]} */
 const BAKES = [
@@ -95,6 +96,28 @@ async function metricChoices(r, chosen) {
 }
 
 /**
+ * The fields of the gates that ask another server, as far as this user may add them.
+ * @param {HTMLInputElement} query @param {HTMLInputElement} max @param {HTMLInputElement} hook
+ */
+function outsideGates(query, max, hook) {
+  const queries = may("read", "confman/outside/gate/query"),
+    hooks = mayBelow("read", "confman/outside/gate/hook/"),
+    lacking = [!queries && "Prometheus", !hooks && "a webhook"].filter(Boolean).join(" or ");
+  return [
+    queries &&
+      field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
+    (queries || hooks) &&
+      h(
+        "div",
+        { class: "fields" },
+        queries && field("Maximum value", max),
+        hooks && field("Webhook name", hook),
+      ),
+    lacking && hint(`To let ${lacking} judge it, ask an administrator for permission.`),
+  ];
+}
+
+/**
  * Opens the dialog. Resolves with the new rollout, or with undefined if the user cancels.
  * @param {object | ((query: object) => Promise<any>)} what {changes, change_log}, {draft}, or a
  *   request that starts the rollout with the default or the guard's plan
@@ -153,9 +176,14 @@ export function startRollout(what, { confirm, force } = {}) {
       approves && { person: 1 },
       ...[...watched].map((metric) => ({ metric })),
     ].filter(Boolean);
-    const r = await post({ ...plan(), gates });
+    const r = await post({ ...plan(), gates }).catch((e) =>
+      isRepeated(e) ? {} : Promise.reject(e),
+    );
     dispatchEvent(new Event("rolloutstart"));
-    note(`Rollout ${r.id} has started.`, ["Open", () => (location.hash = `#/rollouts?id=${r.id}`)]);
+    note(r.id ? `Rollout ${r.id} has started.` : "The rollout has started.", [
+      "Open",
+      () => (location.hash = `#/rollouts?${queryOf({ id: r.id })}`),
+    ]);
     return r;
   }
   waves.oninput = bake.onchange = debounced(400, look);
@@ -173,8 +201,7 @@ export function startRollout(what, { confirm, force } = {}) {
       isFixed
         ? hint("To choose other waves or gates, save it as a draft and roll that out.")
         : [
-            field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
-            h("div", { class: "fields" }, field("Maximum value", max), field("Webhook name", hook)),
+            outsideGates(query, max, hook),
             checkbox("Somebody else approves each wave", false, (on) => (approves = on)),
           ],
     ],

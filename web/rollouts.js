@@ -34,6 +34,7 @@ import {
   table,
   update,
 } from "./parts.js";
+import { can, mayBelow } from "./rights.js";
 import { activeRollouts } from "./rollout_marks.js";
 import { duration, nounOf, waveName } from "./rollout_start.js";
 import { address } from "./view.js";
@@ -94,6 +95,13 @@ const titleOf = ({ changes }) =>
 const environmentsOf = (r) => [...new Set(r.changes.map((c) => c.environment))].join(", ");
 /** @param {Rollout} r */
 const isActive = (r) => r.state !== "done" && r.state !== "undone";
+/**
+ * An approver of an environment that inherits the change can steer its rollout too.
+ * @param {Rollout} r
+ */
+const steers = (r) =>
+  mayBelow("write", "confman/approve/") ||
+  r.changes.some((c) => ["publish", "put", "delete"].some((verb) => can(verb, c)));
 /** @param {Rollout} r */
 const standing = (r) =>
   STATES[r.state][1] +
@@ -225,7 +233,7 @@ function gates(r, send) {
                       g.gate === "clients" && r.reporters &&
                           `Only the clients of ${r.reporters.join(", ")} count.`,
                   ],
-                  g.gate === "person" && g.verdict === "holds" &&
+                  g.gate === "person" && g.verdict === "holds" && steers(r) &&
                       button("Approve", approve, { class : "small" }),
                   ),
               ),
@@ -422,11 +430,14 @@ async function detail(view, again) {
         titleOf(r),
       ],
       `in ${environmentsOf(r)}, by ${r.started_by}, since ${clock(r.started_at)}`,
-      isActive(r) && actions(r, send),
+      isActive(r) && steers(r) && actions(r, send),
     ),
     [
       banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), whyOf(r)]),
       r.stopped_here && banner("bad", "This region has gone back to the old values."),
+      isActive(r) &&
+        !steers(r) &&
+        hint(`To pause it or roll it back, ask ${r.started_by} or an approver.`),
       stillRunning(r),
       waves(r),
     ],

@@ -89,8 +89,6 @@ export async function addValues(events) {
   );
   return events;
 }
-/** @type {(change: any) => string} */
-const actionOf = (c) => (c.switched ? `switched ${c.switched}` : c.action);
 /**
  * Returns the icon of the view that shows a change. A view of one object has that of its list.
  * @type {(change: any) => string}
@@ -105,9 +103,8 @@ const iconOf = ({ page }) => {
  */
 export function eventLine(e) {
   const [c] = e.changes,
-    where = [...new Set(e.changes.map((/** @type {any} */ x) => x.environment))].filter(Boolean),
-    sameAction = !e.more && new Set(e.changes.map(actionOf)).size === 1;
-  const action = e.words || (sameAction ? actionOf(c) : "changed"),
+    where = [...new Set(e.changes.map((/** @type {any} */ x) => x.environment))].filter(Boolean);
+  const action = e.words || e.action || "changed",
     isSentence = e.changes.length === 1 && !e.words,
     name = isSentence ? "" : subjectOf(e),
     text = isSentence ? c.sentence : `${where.length ? ` in ${where.join(", ")}:` : ""} ${action}`;

@@ -38,7 +38,6 @@ module.exports = {
     assert.strictEqual((await read("filed/limit")).value, 2);
     await row(page, "filed/nested/deep").waitFor();
 
-    // what a transaction does not take at once comes in steps, all of it
     await more("Import…");
     await sheet.getByLabel("Format").selectOption(".env");
     await sheet
@@ -46,7 +45,7 @@ module.exports = {
       .fill(Array.from({ length: 130 }, (_, i) => `N${i}=${i}`).join("\n"));
     await sheet.getByLabel("Prefix").fill("stepped/");
     await sheet.getByRole("button", { name: "Review" }).click();
-    await sheet.getByText("several transactions").waitFor();
+    await sheet.getByText("130 changes: 130 added.").waitFor();
     await page.confirm("Import");
     await page.getByText(/130 changes published/).waitFor();
     assert.strictEqual((await read("stepped/N129")).value, "129");

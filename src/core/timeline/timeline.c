@@ -183,6 +183,8 @@ static struct timeline_item *add_event(struct timeline *t, struct timeline_posit
     if (!item->why.len && e->reason.len)
         item->why = arena_copy(&t->arena, e->reason);
     item->excludes_undo |= item->written_ms != e->at_ms;
+    item->is_mixed |= item->n && strcmp(event_rows[e->kind].action,
+                                        event_rows[item->events[0]->kind].action) != 0;
     item->total++;
     if (item->n == TIMELINE_LISTED_MAX)
         return item;

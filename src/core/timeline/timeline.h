@@ -25,6 +25,7 @@ struct timeline_item {
     bool has_undoable; /* An undo restores one of the keys, and that has not changed again. */
     /* It creates or deletes a project, or has several writes of another region. */
     bool excludes_undo;
+    bool is_mixed; /* Its events, listed or not, have different actions. */
     size_t total, n;
     const struct event *events[TIMELINE_LISTED_MAX]; /* without actor, reason and keys */
 };

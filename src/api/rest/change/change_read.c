@@ -1,5 +1,6 @@
 /* What is asked of the routes that change several keys. */
 #include "api/rest/change/change.h"
+#include "api/rest/change/transaction.h"
 #include "base/format.h"
 #include "core/config/restore/secret_change.h"
 
@@ -122,6 +123,22 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     return span_is(name, "state") ? parse_state_filter(a, value) : ERR_BAD_REQUEST;
 }
 
+static enum err take_of_page(struct asking *a, struct span name, struct span value)
+{
+    if (span_is(name, "offset")) {
+        a->c->draft->is_page = true;
+        *a->detail = "offset must be a number, as next_offset tells it";
+        return query_parse_int(value, 0, DRAFT_CHANGES_MAX, &a->c->draft->offset);
+    }
+    bool wanted = false;
+    enum err e = read_yes(a, value, &wanted);
+    if (wanted) {
+        a->c->draft->is_page = true;
+        a->c->draft->offset = DRAFT_PAGE_OF_NAMES;
+    }
+    return e;
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct asking *a = context;
@@ -154,17 +171,15 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (a->call->route == ROUTE_DRAFTS)
         return take_of_list(a, name, value);
-    if (a->call->route == ROUTE_DRAFT && span_is(name, "offset")) {
-        a->c->draft->is_page = true;
-        *a->detail = "offset must be a number, as next_offset tells it";
-        return query_parse_int(value, 0, DRAFT_CHANGES_MAX, &a->c->draft->offset);
-    }
+    if (a->call->route == ROUTE_DRAFT && (span_is(name, "offset") || span_is(name, "names")))
+        return take_of_page(a, name, value);
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
         return query_parse_int(value, 1, INT64_MAX, &a->c->draft->revision);
     *a->detail =
         "unknown query parameter; known are environment, dry_run, confirm and force; for a "
-        "change also as, title, if_plan, parts and emergency, and for a draft revision and offset";
+        "change also as, title, if_plan, parts and emergency, and for a draft revision, offset and "
+        "names";
     return ERR_BAD_REQUEST;
 }
 

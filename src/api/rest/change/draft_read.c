@@ -164,7 +164,7 @@ static enum err check_query(const struct rest_call *call, const char **detail)
     if (call->returns && d->verb != DRAFT_PUBLISH)
         return http_refuse(detail, ERR_BAD_REQUEST, "only :publish takes wait");
     if (d->is_page && d->verb != DRAFT_GET)
-        return http_refuse(detail, ERR_BAD_REQUEST, "only GET takes offset");
+        return http_refuse(detail, ERR_BAD_REQUEST, "only GET takes offset or names");
     return ERR_OK;
 }
 

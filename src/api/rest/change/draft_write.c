@@ -5,6 +5,7 @@
 #include "core/config/change/draft_approvals.h"
 #include "core/config/change/draft_conflicts.h"
 #include "core/config/change/draft_outline.h"
+#include "core/config/change/segments.h"
 #include "core/config/project.h"
 #include "core/config/restore/emergency.h"
 #include "core/config/restore/secret_draft.h"
@@ -208,6 +209,18 @@ static void items_write(struct jsonw *w, struct change_set *c, const struct kv *
     jsonw_put_number(w, "next_offset", (int64_t)change_set_seek(&all, c->items[end].key));
 }
 
+static void names_write(struct jsonw *w, const char *field, const char *kind,
+                        const struct change_set *c, struct arena *arena)
+{
+    jsonw_put_array(w, field);
+    for (size_t i = 0; i < c->n; i++) {
+        struct change_subject s = change_subject_of(c->items[i].key);
+        if (!strcmp(s.kind, kind))
+            jsonw_text(w, ARENA_JOIN(arena, s.environment, SPAN("/"), s.name));
+    }
+    jsonw_array_end(w);
+}
+
 static void whole_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
                         struct draft *d, struct arena *arena)
 {
@@ -216,6 +229,11 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     c.n = c.cap = 0;
     draft_load_changes(&c, d, kv, arena);
     head_write(w, call, kv, d, d->changes->n, arena);
+    if (c.draft->offset == DRAFT_PAGE_OF_NAMES) {
+        names_write(w, "configs", "config", &c, arena);
+        names_write(w, "flags", "flag", &c, arena);
+        return;
+    }
     if (c.draft->is_page) {
         items_write(w, &c, kv, d, arena);
         return;

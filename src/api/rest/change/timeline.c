@@ -244,6 +244,8 @@ static void write_item(struct jsonw *w, const struct timeline_query *query,
         write_change(w, item->events[i], kv, arena);
     jsonw_array_end(w);
     jsonw_put_number_if_set(w, "more", (int64_t)(item->total - item->n));
+    if (!item->is_mixed)
+        jsonw_put_string(w, "action", event_rows[item->events[0]->kind].action);
     if (item->has_undoable && !item->excludes_undo)
         write_undo(w, query, item);
     jsonw_object_end(w);

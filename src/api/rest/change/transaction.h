@@ -3,6 +3,9 @@
 #pragma once
 #include "api/rest/rest.h"
 
+/* The offset of the page of a draft that has only the names of its configs and flags. */
+enum { DRAFT_PAGE_OF_NAMES = -1 };
+
 /*
  * Plans the multi-key change in call->change. Call once the request's initial read has finished,
  * which ensures that the state is recent enough and that the caller is allowed to read the keys.
