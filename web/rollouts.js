@@ -329,7 +329,7 @@ const events = (r) =>
         return reason(
           TONES[e.what] || "idle",
           e.by ? `${what} by ${e.by}` : what,
-          [e.why],
+          [e.what === "wave" && e.why ? waveName(r, { name: e.why }) : e.why],
           hint(clock(e.time)),
         );
       }),
