@@ -261,9 +261,16 @@ export const copyButton = (text, name) =>
 export const since = (iso, words = "ago") =>
   h(
     "time",
-    { datetime: iso, title: new Date(iso).toLocaleString() },
+    { datetime: iso, title: new Date(iso).toLocaleString(), "data-age": words && ` ${words}` },
     `${ago(iso)}${words && ` ${words}`}`,
   );
+// Ages go on while a page is open, also where nothing else changes.
+setInterval(() => {
+  for (const time of document.querySelectorAll("time[data-age]")) {
+    const text = ago(time.getAttribute("datetime")) + time.getAttribute("data-age");
+    if (time.textContent !== text) time.textContent = text;
+  }
+}, 1000);
 
 const NOTE_MS = 6000,
   NOTES_MAX = 2;

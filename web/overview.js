@@ -15,13 +15,7 @@ import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 const EVERY_MS = 10000,
   RECENT = 6;
 const CHARTS = [
-  [
-    "Writes/s",
-    "writes",
-    rate,
-    1,
-    () => m.rates("etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_mvcc_txn_total"),
-  ],
+  ["Writes/s", "writes", rate, 1, () => m.rates("etcd_debugging_mvcc_current_revision")],
   ["Reads/s", "reads", rate, 1, () => m.rates("etcd_mvcc_range_total")],
   [
     "Log sync, p99",

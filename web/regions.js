@@ -50,6 +50,11 @@ const toneOf = (r) =>
  * @type {(r: any) => number}
  */
 const lagOf = (r) => Math.max(r.lag_ms, Math.round(r.round_trip_ms / 2));
+/**
+ * A member counts a region's silence from its own start at the earliest.
+ * @type {(r: any) => string}
+ */
+const lagText = (r) => (r ? `${r.state === "away" ? "≥ " : ""}${duration(lagOf(r))}` : "unknown");
 
 // ---- the map ----
 
@@ -73,7 +78,7 @@ const arrow = (from, to, seen) => {
     "g",
     { class: !seen ? "link unknown" : lagOf(seen) > SLOW_MS ? "link slow" : "link" },
     svg("path", { d: curve + tip }),
-    svg("text", { x, y }, seen ? duration(lagOf(seen)) : "unknown"),
+    svg("text", { x, y }, lagText(seen)),
   );
 };
 
@@ -84,7 +89,7 @@ const lagMap = (all, views) => {
     views.get(to.name)?.regions.find((/** @type {any} */ r) => r.name === from.name);
   const rows = all.map((a) => [
     a.name,
-    ...all.map((b) => (a === b ? "" : seen(a, b) ? duration(lagOf(seen(a, b))) : "unknown")),
+    ...all.map((b) => (a === b ? "" : lagText(seen(a, b)))),
   ]);
   if (all.length > MAP.regions)
     return table("Lag", ["From", ...all.map((r) => `>To ${r.name}`)], rows);
@@ -549,7 +554,7 @@ async function showExposure(view) {
         ? hint(`${name} also holds ${plural(x.conflicts, "conflict")}, perhaps as the only copy.`)
         : null,
       x.age_ms
-        ? hint(`${name} last responded ${duration(x.age_ms)} ago and may have written more.`)
+        ? hint(`${name} has been silent for at least ${duration(x.age_ms)}, and may have more.`)
         : null,
       x.stale && !x.age_ms
         ? hint(`More may be lost: a quorum of ${name} has not confirmed this report.`)

@@ -125,12 +125,19 @@ export async function findServices(project, text) {
 /** @type {(x: Instance) => string} */
 const reasonOf = (x) => x.why.replace(/^(in|out): (the check \S+ is \w+: )?/, "");
 
+/**
+ * A check's output begins with its request, which would leave no room for the cause.
+ * @type {(output: string) => string}
+ */
+const causeFirst = (output) =>
+  output.replace(/^((?:HTTP(?:\/2)?|TCP|UDP|gRPC) (?:\S+ )?\S+): (.+)$/s, "$2 ($1)");
+
 /** @type {(instances: Instance[] | null) => {why: string, since?: string}} */
 const diagnose = (instances) => {
   const [worst] = worstFirst(instances || []);
   const failing = worst && worst.checks.find((c) => c.status !== "passing");
   return {
-    why: worst ? sentence(((failing && failing.output) || reasonOf(worst)).slice(0, 160)) : "",
+    why: worst ? sentence(causeFirst(failing?.output || reasonOf(worst)).slice(0, 160)) : "",
     since: failing && failing.since,
   };
 };
@@ -245,6 +252,24 @@ async function maintain(instance, on) {
   recheck();
 }
 
+/** @param {Instance} instance */
+async function remove(instance) {
+  const done = await dialog({
+    title: `Remove ${endpointOf(instance)}?`,
+    action: "Remove",
+    danger: true,
+    body: h(
+      "p",
+      {},
+      "Lookups no longer return it. A program that registers itself can bring it back; " +
+        "to keep such an instance away, take it out instead.",
+    ),
+    submit: () => call("POST", "/v1/deregister", { instance_id: instance.id }),
+  });
+  if (done) note(`${endpointOf(instance)} is removed.`);
+  recheck();
+}
+
 /** @param {string} namespace */
 function registerIn(namespace) {
   const ns = input(namespace);
@@ -335,6 +360,8 @@ function instanceRow(x, _, shown) {
           class: "quiet small end",
           "data-id": x.id,
         }),
+      may("write", `confman/service/${x.id}`) &&
+        button("Remove…", () => remove(x), { class: "quiet small" }),
     ),
     shown.some((y) => y !== x && endpointOf(y) === endpointOf(x)) &&
       hint(`This address is registered more than once. This registration is ${x.id}.`),
@@ -569,7 +596,7 @@ export function services(view) {
         cell: (id) => share(at(id)),
       },
       { title: "Tags", width: "1.9fr", minor: true, cell: (id) => tags(at(id)) },
-      { title: "Problem", width: "2fr", minor: true, cell: (id) => cut(why(at(id))) },
+      { title: "Problem", width: "2fr", minor: true, cell: (id) => wrapped(why(at(id))) },
       {
         title: "Duration",
         width: "4.5rem",

@@ -53,7 +53,7 @@ class RoundTrip(DirectoryTest):
             {"environment": "only-flags", "kind": "flag", "key": "f", "value": FLAG},
             {"environment": "prod", "kind": "flagset", "value": {"$evaluators": {"r": True}}}]
         self.cli("secret", "put", "db", "word=hunter2")
-        self.assertEqual(self.http("POST", "/v1/txn", changes).status, 200)
+        self.assertEqual(self.http("POST", "/v1/txn?force=true", changes).status, 200)
         self.node.rest.put("schemas/z/", {"type": "string"})
         self.node.rest.put("schemas/", {})
         self.node.rest.put("guards/z/", {"approvals": 1})
@@ -91,7 +91,7 @@ class RoundTrip(DirectoryTest):
         self.cli("validate", "tree")
         with sealed_node() as other:
             self.cli("secret", "put", "db", "word=other", node=other)
-            self.cli("apply", str(self.dir), node=other)
+            self.cli("apply", str(self.dir), "--force", node=other)     # KEYS has odd names.
             self.assertEqual(self.export("again", node=other), first)
             self.assertEqual(self.stored(other), self.stored(self.node))
             for name in first.keys() - {"confman.yaml", EXPORTED}:

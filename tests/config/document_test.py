@@ -189,7 +189,7 @@ class SharedServerTest(Case):
 
     def test_collisions_name_both_configs(self):
         self.put("a.b", 1)
-        self.put("a/b", 2)
+        self.call("PUT", self.path("a/b", "default") + "&force=true", {"value": 2})
         self.assertEqual(self.document().json, {"a": {"b": 2}, "a.b": 1})
         for form in "properties", "env":
             self.assert_refused(self.document("format=" + form), 409, "/a.b ", "/a/b ")

@@ -103,7 +103,7 @@ class ImportTest(History):
         self.assertEqual(told, 'a "b" $c\n8080')
         self.assertEqual(self.done(self.bring(out, query))["changed"], 0)
         self.assertIn("line 2", self.problem(self.bring("A=1\nB\n", query), 400)["detail"])
-        self.put("e/port", 1)
+        self.put("e/port?force=true", 1)
         self.problem(self.call("GET", "/v1/export?" + query), 409, "conflict")
 
     def test_env_for_sh(self):

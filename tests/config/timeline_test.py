@@ -1,5 +1,6 @@
 """Everything that was changed around a moment: GET /v1/timeline and `confman timeline`."""
 import http.client
+import itertools
 import json
 import os
 import shutil
@@ -7,6 +8,8 @@ import subprocess
 import tempfile
 import unittest
 import urllib.parse
+
+import pytest
 
 from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
 from lib.seal import make_key
@@ -165,6 +168,19 @@ class TimelineTest(ServerTest):
             answer = curl(self.node.url + "/v1/timeline?" + query)
             self.assertEqual(answer.status, 400, query)
             self.assertIn(said, answer.json["detail"])
+
+
+@confman_only
+@pytest.mark.check
+def test_the_figures_count_a_write_once() -> None:
+    with Node() as node:
+        def write_and_read():
+            node.rest.post("txn", dict(changes=[dict(key=k, value=next(values)) for k in "ab"]))
+            figures = node.rest.get("figures")
+            return sum(x or 0 for x in figures["series"]["writes"]) * figures["step_ms"] / 1000
+        values = itertools.count()
+        wait_until(write_and_read, 120, "the first sample")
+        assert write_and_read() < node.rest.get("config/a")["revision"]
 
 
 def settled(node, *lines):

@@ -245,7 +245,8 @@ class RunTest(ServerTest):
         self.assertEqual(sorted(os.listdir(self.folder)), ["log", "theirs"])
 
     def test_refused(self):
-        self.put("app/db.host", '"x"')
+        self.node.rest.put("config/app/db.host?force=true&environment=" + self.environment,
+                           dict(value="x"))
         for words, said in (((), b"would both be the variable DB_HOST"),
                             (("--on-change", "signal:NOPE"), b"--on-change wants"),
                             (("--map", "app/limit"), b"KEY=VARIABLE"),

@@ -112,6 +112,22 @@ class HealthTest(ProjectTest):
         app.register("shop", ns="dev", port=1, ttl_s=3600)
         self.assertEqual(self.titles(self.root, "services"), [])
 
+    def test_the_outage_of_another_project_is_no_problem_of_a_member(self):
+        self.root.put("roles/monitor", dict(grants=[dict(services="default", verbs=["read"])]))
+        add_user(self.root, "monitor")
+        self.root.put("users/monitor", dict(roles=["monitor"]))
+        for name in "bank", "shared":
+            one = dict(instance_id=self.root.register(name, port=1, ttl_s=3600))
+            self.addCleanup(self.root.post, "deregister", one)
+            self.root.post("heartbeat", dict(one, status="critical"))
+
+        def down(rest):
+            return [x.split()[2] for x in self.titles(rest, "services") if x.endswith("is down")]
+        monitor = self.root.using(token=self.root.login("monitor"))
+        for rest in self.root, monitor, self.other.rest["developer"]:
+            self.assertEqual(down(rest), ["bank", "shared"])
+        self.assertEqual(down(self.shop.rest["developer"]), ["shared"])
+
     def test_what_doctor_advises_for_a_service_works_as_printed(self):
         for name, title, token in (("bank", "bank in prod", self.other.tokens["developer"]),
                                    ("it's $x", "it's $x", self.token)):

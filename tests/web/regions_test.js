@@ -126,12 +126,13 @@ module.exports = {
     await page.route("**/v1/regions/us:what-if-lost*", async (route) => {
       const response = await route.fetch();
       const json = { ...(await response.json()), flag_overrides: 2, sole_prefixes: ["tax/"] };
-      await route.fulfill({ response, json });
+      await route.fulfill({ response, json: { ...json, age_ms: 4000 } });
     });
     await page.visit("#/regions");
     await page.hit(/1 prefix, 2 flag overrides/);
     await page.see("plus all keys below tax/, which only us has.");
     await page.see("2 flags are switched off only in us.");
+    await page.see("us has been silent for at least 4.0 s");
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await close(page);
   },

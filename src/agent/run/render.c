@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/name.h"
 #include "base/text.h"
 #include "base/vec.h"
 #include "cli/door.h"
@@ -141,7 +142,7 @@ static void usual_name(const char *key, char *out)
     if (isdigit((unsigned char)key[0]))
         out[n++] = '_';
     for (; *key && n < NAME_MAX_BYTES - 1; key++)
-        out[n++] = isalnum((unsigned char)*key) ? (char)toupper((unsigned char)*key) : '_';
+        out[n++] = (char)name_variable_byte((uint8_t)*key);
     out[n] = 0;
 }
 

@@ -810,6 +810,8 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
         return true;
     if (!deletes && !config_check_environment_of_put(c, &op->put))
         return false;
+    if (!deletes)
+        config_check_new_name(c, &op->put);
     config_check_schema_writer(c, key);
     check_active_rollout(c, op, key);
     config_check_flag_switch(c, op, key);
@@ -845,6 +847,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
     c->cycles = NULL;
     c->prerequisites = NULL;
     c->known_environment = SPAN_NONE;
+    c->named.environments.items = NULL;
     c->steps = c->secret_bytes = 0;
     arena_open(scratch, c->arena->alloc);
     arena_open(&c->kept, c->arena->alloc);

@@ -15,8 +15,12 @@ struct validator {
     enum err err;   /* the first error */
     bool ignores_rollouts, changes_environments, checked_ancestors;
     struct span known_environment; /* the last one that was found to exist */
-    bool conflicts_with_rollouts;  /* true if the write must fail during a rollout of its keys */
-    bool schemas, guards;          /* true if any schemas or guards exist */
+    struct {
+        struct span project;
+        struct environment_names environments; /* where that project can have configs */
+    } named;
+    bool conflicts_with_rollouts; /* true if the write must fail during a rollout of its keys */
+    bool schemas, guards;         /* true if any schemas or guards exist */
     bool warned_of_secret, writes_schemas;
     size_t secret_bytes; /* of configs and secrets that secret_refs.c has read */
     /* The transaction's own schemas that were used last, each with the address of its text. */
@@ -55,6 +59,8 @@ bool config_require_environment(struct validator *c, struct span name);
 bool config_check_environment_of_put(struct validator *c, const struct kv_put *put);
 /* `key` is an environment's record that the transaction puts or deletes (check_environment.c). */
 void config_validate_environment_write(struct validator *c, struct span key, bool deletes);
+/* Checks the name of a new config, schema or guard, and a config's numbers (check_name.c). */
+void config_check_new_name(struct validator *c, const struct kv_put *put);
 /* Checks the put of a flag or segment. c->variants must be open (check_needs.c). */
 void config_check_flag_needs(struct validator *c, const struct kv_put *put);
 /* Refuses a deletion or a raw put that would switch the flag `key` on (check_flag.c). */

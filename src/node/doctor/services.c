@@ -70,16 +70,21 @@ static const char *quote(struct span text, struct arena *arena)
     return arena_format(arena, "'%s'", arena_take_text(arena, &b));
 }
 
+static bool lists_service(const struct kv_version *record, struct span service, struct arena *arena,
+                          struct project *p)
+{
+    return span_contains(kv_value(record), service) && project_parse_listed(record, arena, p) &&
+           project_has(p->services, service);
+}
+
 /* Returns the environment whose instances of a project's service are in `ns`, and sets *p. It is
  * empty for other services. */
 static struct span find_environment(const struct kv *kv, struct span service, struct span ns,
                                     struct arena *arena, struct project *p)
 {
     struct kv_range_result all = project_list(kv, arena);
-    struct span quoted = ARENA_JOIN(arena, SPAN("\""), service, SPAN("\""));
     for (size_t i = 0; i < all.n; i++) {
-        if (!span_contains(kv_value(all.items[i]), quoted) ||
-            !project_parse_listed(all.items[i], arena, p) || !project_has(p->services, service))
+        if (!lists_service(all.items[i], service, arena, p))
             continue;
         struct project_names names = project_environment_names(kv, p, arena);
         for (size_t k = 0; k < names.n; k++)
@@ -153,6 +158,28 @@ static void report_rest(struct doctor_report *r, size_t count, bool only_empty)
     r->empty_services += only_empty ? count : 0;
 }
 
+/* A project's developers can look up every service, but another team's outage is not their problem.
+ * Returns the projects that the reader may not read, or none if the reader belongs to no project. */
+static struct kv_range_result list_other_projects(struct node *n, struct doctor_reader reader)
+{
+    struct kv_range_result all = project_list(n->machine.kv, &n->turn), others = all;
+    others.n = 0;
+    for (size_t i = 0; i < all.n; i++)
+        if (!reader.may_read(reader.context, kv_key(all.items[i]), SPAN_NONE))
+            others.items[others.n++] = all.items[i];
+    others.n = others.n < all.n ? others.n : 0;
+    return others;
+}
+
+static bool is_listed_by(struct kv_range_result projects, struct span service, struct arena *arena)
+{
+    struct project p;
+    for (size_t i = 0; i < projects.n; i++)
+        if (lists_service(projects.items[i], service, arena, &p))
+            return true;
+    return false;
+}
+
 void doctor_check_services(struct node *n, struct doctor_reader reader, struct doctor_report *r)
 {
     const struct catalog *c = registry_get_catalog_if_ready(n);
@@ -162,6 +189,7 @@ void doctor_check_services(struct node *n, struct doctor_reader reader, struct d
         doctor_add_gap(r, 1u << DOCTOR_SERVICES, NULL, "the service registry is still loading");
         return;
     }
+    struct kv_range_result others = list_other_projects(n, reader);
     for (struct span key = SPAN_NONE; (x.service = catalog_seek_service(c, x.ns, key, true, &x.ns));
          key = x.service->key) {
         enum state state = judge(n, &x);
@@ -170,6 +198,7 @@ void doctor_check_services(struct node *n, struct doctor_reader reader, struct d
         struct call_resource all =
             registry_service_acl_resource(CALL_READ, x.ns, x.service->key, &n->turn);
         if (reader.may_read(reader.context, all.key, all.range_end) &&
+            !is_listed_by(others, x.service->key, &n->turn) &&
             counts[state]++ < DOCTOR_SERVICES_NAMED_MAX)
             found[state][counts[state] - 1] = x;
     }

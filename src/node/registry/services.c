@@ -228,6 +228,13 @@ static void write_begin(struct call_request *request)
                                            .on = s->on && s->verb != SERVICE_REGISTER,
                                            .status = s->status,
                                            .text = s->text };
+    const char *why = s->verb == SERVICE_REGISTER
+                          ? rest_new_instance_error(s, registry_get_catalog_if_ready(call->node))
+                          : NULL;
+    if (why) {
+        call_refuse_http(call, ERR_BAD_REQUEST, why);
+        return;
+    }
     if (s->verb == SERVICE_HEARTBEAT) {
         const struct catalog_instance *i = find_instance_with_ttl(call);
         /* If the instance is unknown, wait for a read index and look again. It may just have been

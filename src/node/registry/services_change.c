@@ -130,6 +130,9 @@ void services_add_to_change_set(struct call *call)
         struct service_change *x = &c->items[i];
         const char *why = complete_registration(call, x->ask);
         enum err e = why ? ERR_BAD_REQUEST : permitted(call, x->ask);
+        if (e == ERR_OK && x->ask->verb == SERVICE_REGISTER &&
+            (why = rest_new_instance_error(x->ask, registry_get_catalog_if_ready(call->node))))
+            e = ERR_BAD_REQUEST;
         if (e == ERR_OK && is_duplicate(c, i)) {
             why = "this instance is changed twice";
             e = ERR_KEY_DUPLICATE;

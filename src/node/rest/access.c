@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "api/rest/access/access.h"
 #include "base/format.h"
+#include "base/name.h"
 #include "base/text.h"
 #include "node/rest/rest_int.h"
 
@@ -224,6 +225,16 @@ static enum err check_user_exists(struct call *call, const char **detail)
     return a->creates ? ERR_OK : e;
 }
 
+static enum err check_new_name(struct call *call, const char **detail)
+{
+    const struct access_request *a = call->rest->access;
+    const struct auth *auth = call->node->machine.auth;
+    bool is_new = a->goal.role.len ? !auth_role_exists(auth, a->name)
+                                   : a->verb == ACCESS_USER_SET && !auth_who(auth, a->name);
+    *detail = is_new && !a->must_exist ? name_error(a->name) : NULL;
+    return *detail ? ERR_BAD_REQUEST : ERR_OK;
+}
+
 static enum err check_revocation(struct call *call, const char **detail)
 {
     const struct access_request *a = call->rest->access;
@@ -279,6 +290,8 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
         e = check_roles(call->node->machine.auth, g, &call->arena, &detail);
     if (e == ERR_OK && g->role.len)
         e = check_role_exists(call, &detail);
+    if (e == ERR_OK)
+        e = check_new_name(call, &detail);
     if (e == ERR_OK)
         e = check_user_exists(call, &detail);
     if (e == ERR_OK)

@@ -28,7 +28,8 @@ struct figures {
 static struct counted read_counters(const struct node *n)
 {
     const struct metrics *m = &n->metrics;
-    return (struct counted){ .counts = { [WRITES] = m->puts + m->deletes + m->txns,
+    /* A write is one revision, however many keys it changes. */
+    return (struct counted){ .counts = { [WRITES] = (uint64_t)kv_revision(n->machine.kv),
                                          [READS] = m->ranges,
                                          [EVENTS] = m->watch_events },
                              .sync = m->fine_sync_seconds };
@@ -54,7 +55,9 @@ static void record_sample(struct node *n, struct figures *f)
     double *out = f->values[f->n++ % SAMPLES_KEPT];
     subsystems_collect_gauges(n, &gauges);
     for (int i = WRITES; i <= EVENTS; i++)
-        out[i] = (double)(now.counts[i] - f->before.counts[i]) * 1000 / STEP_MS;
+        out[i] = now.counts[i] < f->before.counts[i]
+                     ? NAN
+                     : (double)(now.counts[i] - f->before.counts[i]) * 1000 / STEP_MS;
     out[SYNC_P99] = p99_seconds(&now.sync, &f->before.sync);
     out[MEMORY] = gauges.resident_memory_bytes;
     out[LAG] = replica_is_leader(n) ? gauges.raft_lag_max : NAN;

@@ -199,6 +199,9 @@ static enum err change_record(struct sealing *s)
         return refuse(s, ERR_PRECONDITION,
                       arena_format(&n->turn, "it has version %lld, and not that of if_version",
                                    (long long)s->secret.current));
+    if ((x->op == SECRET_CHANGE_PROPOSE || x->op == SECRET_CHANGE_PUT) && !s->secret.created_ms &&
+        (s->why = secrets_name_error(n, s->ask.name_space, s->ask.path)))
+        return ERR_BAD_REQUEST;
     if (x->op == SECRET_CHANGE_PROPOSE || x->op == SECRET_CHANGE_PUBLISH)
         return x->op == SECRET_CHANGE_PROPOSE ? seal_proposal(s) : seal_held(s);
     if (x->op != SECRET_CHANGE_RESTORE)

@@ -1,6 +1,7 @@
 /* Refuses the writes of secrets that would break a config, have no effect, or put a project's
  * secret outside the folders of its environments. */
 #include "api/rest/secret/secret.h"
+#include "base/name.h"
 #include "base/text.h"
 #include "core/config/secret_refs.h"
 #include "core/project/project.h"
@@ -26,6 +27,12 @@ const char *secrets_path_error(struct node *n, struct span name_space, struct sp
                                               : " or ",
                    SPAN_ARG(p.environments.items[i]));
     return arena_take_text(arena, &b);
+}
+
+const char *secrets_name_error(struct node *n, struct span name_space, struct span path)
+{
+    bool exists = secrets_store_get(n, secret_seal_key(name_space, &n->turn)) != NULL;
+    return !exists && name_error(name_space) ? name_error(name_space) : name_path_error(path);
 }
 
 const char *secrets_folder_error(struct call *call)

@@ -643,9 +643,11 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !secrets_is_readable(call->node, known.version);
     bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);
-    const char *misplaced = creates ? secrets_folder_error(call) : NULL;
-    if (misplaced) {
-        secrets_refuse(call, ERR_BAD_REQUEST, misplaced);
+    const char *why = creates ? secrets_folder_error(call) : NULL;
+    if (!why && creates && !call_vault(call))
+        why = secrets_name_error(call->node, a->name_space, a->path);
+    if (why) {
+        secrets_refuse(call, ERR_BAD_REQUEST, why);
         return;
     }
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))

@@ -138,6 +138,8 @@ enum err secrets_read_old_version(struct call *call, struct secret_restore *r) M
 
 /* Returns why the call cannot create a secret at its path, or NULL. */
 const char *secrets_folder_error(struct call *call);
+/* Returns what is wrong with the name of a new secret or of its new namespace, or NULL. */
+const char *secrets_name_error(struct node *n, struct span name_space, struct span path);
 /* These return false if they have refused the call's write. */
 bool secrets_check_namespace(struct call *call); /* for a rotation of the namespace's key */
 /* Refuses a change of versions or settings that would not do what it says, or whose condition

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/hash.h"
+#include "base/name.h"
 #include "core/config/file_value.h"
 #include "wire/dotenv/dotenv.h"
 #include "wire/protobuf/protobuf.h"
@@ -214,11 +215,8 @@ struct span export_env_name(struct span s, struct arena *arena)
     size_t n = 0;
     if (!s.len || (s.data[0] >= '0' && s.data[0] <= '9'))
         p[n++] = '_';
-    for (size_t i = 0; i < s.len; i++) {
-        uint8_t c = s.data[i];
-        bool lower = c >= 'a' && c <= 'z', upper = c >= 'A' && c <= 'Z';
-        p[n++] = lower ? (uint8_t)(c - 32) : upper || (c >= '0' && c <= '9') ? c : '_';
-    }
+    for (size_t i = 0; i < s.len; i++)
+        p[n++] = name_variable_byte(s.data[i]);
     return span_of(p, n);
 }
 

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/name.h"
 #include "base/redact.h"
 
 struct request_parser {
@@ -493,6 +494,32 @@ const char *rest_fill_in_and_validate_registration(struct service_request *reque
         request->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
     name_checks(request, arena);
     return catalog_validate_record(&request->record, request->id);
+}
+
+/* A host name has no empty label, and its last one is no number (RFC 1123 2.1). A single label can
+ * be one, because containers are named after their hexadecimal IDs. */
+static bool is_mistyped_host(struct span host)
+{
+    struct catalog_address a;
+    if (!host.len || catalog_parse_address(host, &a))
+        return false;
+    size_t end = host.len - (host.data[host.len - 1] == '.'), at = end;
+    while (at && host.data[at - 1] >= '0' && host.data[at - 1] <= '9')
+        at--;
+    return host.data[0] == '.' || span_contains(host, SPAN("..")) ||
+           (at && host.data[at - 1] == '.');
+}
+
+const char *rest_new_instance_error(const struct service_request *request,
+                                    const struct catalog *catalog)
+{
+    const char *why = is_mistyped_host(request->record.address)
+                          ? "the host is neither an IP address nor a host name; correct it"
+                      : name_error(request->name) ? name_error(request->name)
+                                                  : name_error(request->ns);
+    const struct catalog_agent *agent =
+        why && catalog ? catalog_find_agent(catalog, request->ns, request->agent) : NULL;
+    return agent && catalog_find_instance(agent, request->id) ? NULL : why;
 }
 
 struct span rest_format_instance_id(const struct service_request *request, struct arena *arena)

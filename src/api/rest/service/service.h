@@ -103,6 +103,10 @@ struct service_view {
  */
 const char *rest_fill_in_and_validate_registration(struct service_request *request,
                                                    struct span agent, struct arena *arena);
+/* Returns what is wrong with the names or the host of a completed registration, or NULL. An
+ * instance that the catalog has can always register again. */
+const char *rest_new_instance_error(const struct service_request *request,
+                                    const struct catalog *catalog);
 /* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
 struct span rest_format_instance_id(const struct service_request *request, struct arena *arena);
 /* Responds to a successful registration of a service instance. */

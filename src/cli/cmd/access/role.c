@@ -1,5 +1,6 @@
 /* `confman role`: roles and their permissions. */
 #include <unistd.h>
+#include "base/name.h"
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
@@ -16,6 +17,8 @@ static int role_add(const struct options *o, struct arena *arena)
 {
     struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_add_request m = { .name = c->name };
+    if (name_error(c->name)) /* etcd's API accepts any name. */
+        return cli_error(EXIT_USAGE, "role add: %s", name_error(c->name));
     pb_auth_role_add_request_encode(&m, &c->request);
     return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
 }

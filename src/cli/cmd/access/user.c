@@ -1,6 +1,7 @@
 /* `confman user` and `passwd`: users and their passwords. */
 #include <string.h>
 #include "base/format.h"
+#include "base/name.h"
 #include "cli/client.h"
 #include "cli/cmd/access/auth_rpc.h"
 #include "cli/cmd/cmd.h"
@@ -66,6 +67,8 @@ static int user_add(const struct options *o, struct arena *arena)
     int status = new_password(c, 0, &m.password);
     if (status != EXIT_DONE)
         return status;
+    if (name_error(c->name)) /* etcd's API accepts any name. */
+        return cli_error(EXIT_USAGE, "user add: %s", name_error(c->name));
     if ((options.no_password || option_text(o, "new-password-file")) && strchr(o->args[1], ':'))
         cli_error(EXIT_DONE,
                   "warning: with --%s, the colon and what follows it "

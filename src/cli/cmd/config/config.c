@@ -382,7 +382,8 @@ static const struct cli_option opt_type = {
         "its type. Write number, boolean and json values as JSON"
 };
 static const struct cli_option opt_retype = {
-    "force", OPTION_FLAG, .text = "make the config a string if the value does not fit its type"
+    "force", OPTION_FLAG,
+    .text = "make the config a string if the value does not fit its type, and allow any name"
 };
 static const struct cli_option opt_unprotect = {
     "force", OPTION_FLAG, .text = "rename it even if a schema or guard then no longer covers it"
