@@ -130,7 +130,7 @@ const reasonOf = (x) => x.why.replace(/^(in|out): (the check \S+ is \w+: )?/, ""
  * @type {(output: string) => string}
  */
 const causeFirst = (output) =>
-  output.replace(/^((?:HTTP(?:\/2)?|TCP|UDP|gRPC) (?:\S+ )?\S+): (.+)$/s, "$2 ($1)");
+  output.replace(/^((?:HTTP(?:\/2)?|TCP|UDP|gRPC) (?:\S+ )?\S+): (.+?)( Output: *)?$/s, "$2 ($1)");
 
 /** @type {(instances: Instance[] | null) => {why: string, since?: string}} */
 const diagnose = (instances) => {
@@ -596,7 +596,12 @@ export function services(view) {
         cell: (id) => share(at(id)),
       },
       { title: "Tags", width: "1.9fr", minor: true, cell: (id) => tags(at(id)) },
-      { title: "Problem", width: "2fr", minor: true, cell: (id) => wrapped(why(at(id))) },
+      {
+        title: "Problem",
+        width: "2fr",
+        minor: true,
+        cell: (id) => h("span", { class: "wrap", title: why(at(id)) }, why(at(id))),
+      },
       {
         title: "Duration",
         width: "4.5rem",

@@ -113,7 +113,8 @@ class NewNamesTest(ProjectTest):
 
     def test_other_named_objects(self):
         for path, body in (("users/bob%20", dict(roles=[])), ("roles/%20ops", dict(grants=[])),
-                           ("schemas/a%20/", dict(type="string")), ("guards/a%20", dict(approvals=1)),
+                           ("schemas/a%20/", dict(type="string")),
+                           ("guards/a%20", dict(approvals=1)),
                            ("secrets/a%20/b", dict(data=dict(a="b")))):
             self.refuses(SPACE, "PUT", path, body)
         self.refuses(SPACE, "POST", "txn", dict(changes=[
@@ -127,7 +128,8 @@ class NewNamesTest(ProjectTest):
         self.root.put("users/bob%20", dict(roles=[" ops"]))
 
     def test_instances(self):
-        for fields, words in ((dict(host="127.0.0.999"), "neither"), (dict(host="10.0.1"), "neither"),
+        for fields, words in ((dict(host="127.0.0.999"), "neither"),
+                              (dict(host="10.0.1"), "neither"),
                               (dict(host="a..b"), "neither"), (dict(service="web "), SPACE),
                               (dict(ns=" a"), SPACE)):
             instance = {"service": "web", "port": 1, "ttl_s": 0, **fields}

@@ -123,7 +123,8 @@ class RunTest(ServerTest):
                 return f.read() == "6\n"
         wait_until(marked, 20, "the command ran")
         self.assertEqual(self.lines(), ["start one 5 none "])
-        self.put("app/db_host", "1")                    # a second one for DB_HOST
+        self.node.rest.put("config/app/db_host?force=true&environment=" + self.environment,
+                           dict(value=1))               # a second one for DB_HOST
         wait_until(lambda: [s for s, _ in self.deliveries("run-exec")] == ["failed"], 20, "told")
 
     def test_service(self):

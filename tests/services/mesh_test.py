@@ -152,7 +152,7 @@ class Xds(ServerTest):
         """All names are settled without asking a name server."""
         for port, host in ((1, "localhost"), (2, "127.0.0.1"), (3, "x" * 64)):
             self.api.register("named", port, host=host)
-        self.api.register("named", 2, host="127.1", id="twin")
+        self.api.register("named", 2, host="2130706433", id="twin")     # 127.0.0.1
         got = self.stream().fetch(ENDPOINTS, "default/named")["default/named"]
         self.assertEqual((ports(got), set(values(got, 2, 2, 1, 1, 1, 2))), ([1, 2], {b"127.0.0.1"}))
         with urllib.request.urlopen(self.node.url + "/metrics") as answer:

@@ -159,7 +159,7 @@ static void report_rest(struct doctor_report *r, size_t count, bool only_empty)
 }
 
 /* A project's developers can look up every service, but another team's outage is not their problem.
- * Returns the projects that the reader may not read, or none if the reader belongs to no project. */
+ * Returns the projects that the reader may not read, or none if the reader has no project. */
 static struct kv_range_result list_other_projects(struct node *n, struct doctor_reader reader)
 {
     struct kv_range_result all = project_list(n->machine.kv, &n->turn), others = all;

@@ -190,6 +190,15 @@ static bool has_expired(const struct sealing *s, const struct secret_version *v)
            v->deleted_ms == secret_deleted_then(&s->secret, &s->settings, v->created_ms);
 }
 
+/* A restore or a draft's publication brings a name that was accepted before. */
+static const char *new_name_error(const struct sealing *s)
+{
+    bool is_given = s->change->op == SECRET_CHANGE_PROPOSE || s->change->op == SECRET_CHANGE_PUT;
+    return is_given && !s->secret.created_ms
+               ? secrets_name_error(s->call->node, s->ask.name_space, s->ask.path)
+               : NULL;
+}
+
 static enum err change_record(struct sealing *s)
 {
     struct node *n = s->call->node;
@@ -199,8 +208,7 @@ static enum err change_record(struct sealing *s)
         return refuse(s, ERR_PRECONDITION,
                       arena_format(&n->turn, "it has version %lld, and not that of if_version",
                                    (long long)s->secret.current));
-    if ((x->op == SECRET_CHANGE_PROPOSE || x->op == SECRET_CHANGE_PUT) && !s->secret.created_ms &&
-        (s->why = secrets_name_error(n, s->ask.name_space, s->ask.path)))
+    if ((s->why = new_name_error(s)))
         return ERR_BAD_REQUEST;
     if (x->op == SECRET_CHANGE_PROPOSE || x->op == SECRET_CHANGE_PUBLISH)
         return x->op == SECRET_CHANGE_PROPOSE ? seal_proposal(s) : seal_held(s);

@@ -635,6 +635,13 @@ static void rotate(struct call *call, struct secret_work *w)
         fail_request(w, e);
 }
 
+static const char *creation_error(struct call *call)
+{
+    const struct secret_ask *a = call->rest->secret;
+    const char *why = secrets_folder_error(call);
+    return why || call_vault(call) ? why : secrets_name_error(call->node, a->name_space, a->path);
+}
+
 /* Executes a request on a single secret, whose record has been read into w. */
 static void execute_on_secret(struct call *call, struct secret_work *w)
 {
@@ -643,9 +650,7 @@ static void execute_on_secret(struct call *call, struct secret_work *w)
     struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
     bool deleted = known.version && !secrets_is_readable(call->node, known.version);
     bool creates = !w->mod_revision && (a->verb == SECRET_PUT || a->verb == SECRET_CONFIGURE);
-    const char *why = creates ? secrets_folder_error(call) : NULL;
-    if (!why && creates && !call_vault(call))
-        why = secrets_name_error(call->node, a->name_space, a->path);
+    const char *why = creates ? creation_error(call) : NULL;
     if (why) {
         secrets_refuse(call, ERR_BAD_REQUEST, why);
         return;
