@@ -43,7 +43,8 @@ class NewNamesTest(ProjectTest):
             self.refuses(words, "POST", "import?format=json&environment=dev", {name: "b"})
             self.refuses(words, "POST", "rename", {"from": "shop/other", "to": name})
         self.refuses(SLASH, "PUT", config("/a"), dict(value=1))
-        for name in "shop/a b", "shop/db/hosts", "shop/名前", "shop/住所", "shop-db/host":
+        for name in ("shop/a b", "shop/db/hosts", "shop/名前", "shop/住所", "shop-db/host",
+                     "shop.other"):
             self.root.put(config(name), dict(value=1))
 
     def test_apply_and_the_command_line(self):

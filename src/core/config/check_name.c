@@ -103,13 +103,21 @@ static size_t next_spelling(struct span name, struct span seen, size_t same, uin
     return 0;
 }
 
-/* No application reads two projects without their names, so "a-b/c" and "a/b-c" can both exist. */
-static bool collides(struct validator *c, struct span name, struct span other, struct span key)
+/* An application reads below one prefix, so "a-b/c" and "a/b-c" can both exist. That of a project
+ * ends with a slash, which also separates "shop/a" from "shop.a". */
+static bool are_read_apart(const struct validator *c, struct span name, struct span other)
 {
     struct span mine = project_name_of(name), theirs = project_name_of(other);
+    return mine.len && theirs.len &&
+           (!span_equal(mine, theirs) ||
+            (name.data[mine.len] != other.data[mine.len] && project_exists(c->kv, mine)));
+}
+
+static bool collides(struct validator *c, struct span name, struct span other, struct span key)
+{
     struct typed_value value;
     bool written;
-    return !span_equal(name, other) && (!mine.len || !theirs.len || span_equal(mine, theirs)) &&
+    return !span_equal(name, other) && !are_read_apart(c, name, other) &&
            config_lookup_after_txn(c->kv, c->impact.txn, NULL, key, 0, &written, &value) &&
            (written || config_caller_may_read(c->callbacks, key));
 }
