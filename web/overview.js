@@ -141,7 +141,7 @@ export function overview(view) {
   const joining = h("div", { class: "stack" });
   const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
   const limits = limitsCard();
-  const steps = firstSteps(view, draw);
+  const steps = firstSteps(view);
   let session = who(),
     figures = null,
     events = [];
@@ -194,7 +194,7 @@ export function overview(view) {
       leader = c?.members.find((x) => x.id === c.leader);
     update(
       title,
-      h("h1", {}, n ? plural(n, "problem") : steps.hidden ? report?.summary : "confman is running"),
+      h("h1", {}, n ? plural(n, "problem") : report?.summary),
       hint(
         report?.writes,
         report?.writable && leader && c.members.length > 1 && ` ${leader.name} is the leader.`,

@@ -3,6 +3,7 @@ import { h, button, complain, count, menu, since } from "./dom.js";
 import { pendingDrafts } from "./drafts.js";
 import { emergencyBanners } from "./emergency.js";
 import { environmentPicker, environments, shownEnvironments } from "./environments.js";
+import { guideBanner, isGuided } from "./first_steps.js";
 import { get, peek, renew, selectProject } from "./http.js";
 import { notificationsCard } from "./notifications.js";
 import { bar, card, chip, cut, failure, hint, link, padded, table, update } from "./parts.js";
@@ -72,6 +73,7 @@ export async function enterProject(view) {
   if (view.closed) return false;
   view.project = project;
   selectProject(project);
+  if (isGuided()) view.root.append(guideBanner());
   if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
     .filter(([x]) => x !== "audit" || mayAudit(project))

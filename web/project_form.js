@@ -42,7 +42,7 @@ function consequences(plan) {
 }
 
 /**
- * Changes the project, or creates one if none is given.
+ * Changes the project, or creates one if none is given. Returns the result, if it is confirmed.
  * @param {Project} [project]
  */
 export async function editProject(project) {
@@ -135,7 +135,7 @@ export async function editProject(project) {
   if (!done) return;
   note(`The project ${done.name} is ${project ? "saved" : "created"}.`);
   if (project) dispatchEvent(new Event("viewstale"));
-  else location.hash = address("project", { project: done.name });
+  return done;
 }
 
 /** @param {Project} project */

@@ -1,5 +1,6 @@
 // The list of the user's projects, which is where the web UI opens.
 import { h, button, complain, plural } from "./dom.js";
+import { isGuided } from "./first_steps.js";
 import { countProblems, health, onHealth } from "./health.js";
 import { get, peek, who } from "./http.js";
 import { List, wrapped } from "./list.js";
@@ -29,7 +30,7 @@ export async function startAddress() {
   const cluster = await peek("/v1/cluster");
   // Without a leader the projects cannot be read, and the overview says why.
   const all = cluster && !cluster.leader ? null : await readProjects();
-  if (!all?.length) return "";
+  if (!all?.length || isGuided()) return "";
   return all.length > 1 ? address("projects") : address("project", { project: all[0].name });
 }
 
@@ -92,7 +93,9 @@ export function projects(view) {
     ],
     (project) => (location.hash = address("project", { project })),
   );
-  const create = () => editProject().catch(complain),
+  const open = (/** @type {{name: string} | undefined} */ made) =>
+    made && (location.hash = address("project", { project: made.name }));
+  const create = () => editProject().then(open, complain),
     maker = addButton("New project", create);
   maker.hidden = true;
   view.root.append(

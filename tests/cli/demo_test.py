@@ -1,8 +1,9 @@
-"""`make demo` starts, its rollout runs as the manual shows, and the README's figures agree."""
+"""`make run` and `make demo` do what they and the manual say, and the README's figures agree."""
 import os
 import pathlib
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -10,7 +11,7 @@ import unittest
 
 import pytest
 
-from lib.node import ROOT, confman_bin, confman_only, free_port, wait_until
+from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
 
 PORTS = 15
 SECONDS = 120
@@ -38,6 +39,24 @@ class Readme(unittest.TestCase):
         figures = re.findall(r"\| (\d[\d,]*(?: ms)?)", section)
         self.assertTrue(figures)
         self.assertEqual([f for f in figures if f not in measured], [])
+
+    def test_the_commands_that_make_run_suggests(self):
+        """The script starts a stand-in for the server, which would open the usual ports."""
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "contrib").mkdir()
+        script = shutil.copy(pathlib.Path(ROOT, "contrib/run"), folder / "contrib")
+        binary = folder / "confman"
+        binary.symlink_to(shutil.which("true") or "")
+        port, env = free_port(), dict(PATH=os.environ["PATH"], HOME=str(folder))
+        printed = subprocess.check_output([script], env=dict(env, PORT=str(port)), text=True)
+        commands = printed.split("another terminal:\n")[1].split("\n\n")[0]
+        binary.unlink()
+        binary.symlink_to(os.path.abspath(confman_bin()))
+        with Node() as node:
+            commands = commands.replace("127.0.0.1:%d" % port, node.endpoint)
+            output = subprocess.check_output(["sh", "-ec", commands], env=env, text=True,
+                                             timeout=SECONDS)
+        self.assertEqual(output.splitlines()[-1], "hello")
 
     def test_the_demo_refuses_arguments(self):
         done = subprocess.run([os.path.join(ROOT, "contrib/demo"), "--help"], check=False,

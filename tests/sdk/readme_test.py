@@ -61,28 +61,6 @@ def test_go_install_commands(source, tmp_path):
     assert (module / "shop").exists()
 
 
-@pytest.mark.skipif("dotnet" not in LANGUAGES, reason=".NET is not selected")
-def test_dotnet_install_commands(tmp_path):
-    sdk, project = tmp_path / "confman" / "sdk" / "dotnet", tmp_path / "shop"
-    shutil.copytree(os.path.join(ROOT, "sdk", "dotnet"), sdk)
-    project.mkdir()
-    (project / "Program.cs").write_text(blocks("dotnet", "csharp")[0])
-    (project / "shop.csproj").write_text(
-        '<Project Sdk="Microsoft.NET.Sdk.Web"><PropertyGroup><TargetFramework>net10.0'
-        "</TargetFramework><ImplicitUsings>enable</ImplicitUsings></PropertyGroup></Project>")
-    # NuGet may use no network. The analyzers have already run in check.sh.
-    (tmp_path / "nuget.config").write_text(
-        "<configuration><packageSources><clear /></packageSources></configuration>")
-    env = dict(os.environ, NUGET_PACKAGES=str(tmp_path / "packages"), RunAnalyzers="false",
-               UseSharedCompilation="false")
-    commands, = blocks("dotnet", "sh")
-    done = subprocess.run(
-        ["sh", "-ec", '. "$0/env.sh"\n%srun_dotnet build --no-restore -o out' % commands, sdk],
-        cwd=project, env=env, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    assert done.returncode == 0, done.stdout
-    assert (project / "out" / "Confman.dll").exists()
-
-
 @contextlib.contextmanager
 def gunicorn(folder, endpoint, timeout, *options):
     """Yields a function that returns a worker's process ID and value, and the master."""

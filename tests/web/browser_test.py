@@ -85,11 +85,16 @@ def test_web_ui():
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
         if wanted("manual_site"):
             environment["PAGE_SITE"] = servers.enter_context(static_site())
-        if wanted("joining_"):
-            first = servers.enter_context(Site()).machine("first")
+        if wanted("joining_", "first_steps"):
+            site = servers.enter_context(Site())
+            first = site.machine("first")
             first.init()
-            environment["PAGE_INIT"] = json.dumps({"url": first.start().endpoint,
-                                                   "password": PASSWORD})
+            token = first.start().token("--uses", "2")
+            for machine in site.machine("second"), site.machine("third"):
+                machine.join(token)
+                machine.start()
+            environment["PAGE_INIT"] = json.dumps({"url": first.endpoint, "password": PASSWORD,
+                                                   "binary": confman_bin()})
         if wanted("a_frozen_member", "services_through_a_cut"):
             environment["PAGE_MEMBERS"] = json.dumps([
                 {"url": m.url, "pid": m.process.pid}

@@ -14,15 +14,11 @@ const {
 module.exports = {
   async first_visit() {
     const page = await open("");
-    await page.see("confman is running");
+    await page.see("Create a project");
     await inspectEveryLook(page, "first-visit", "Create a project");
-    await page.hit(/^Config A setting/, "link");
-    await page.enter("Key", "first/config");
-    await page.hit("Create");
-    await page.see("first/config is created in default.");
-    await page.visit("#/overview");
-    await page.getByRole("img", { name: "Done" }).waitFor();
     await page.hit("Hide");
+    await page.getByText("Create a project").waitFor({ state: "hidden" });
+    await put("first/config", "");
     await page.see("All is well");
     await page.getByRole("list", { name: "Advice" }).getByText("Authentication is off").waitFor();
     await until(

@@ -34,6 +34,7 @@ const tests = {
   ...require("./files_test.js"),
   ...require("./views_test.js"),
   ...require("./joining_test.js"),
+  ...require("./first_steps_test.js"),
   ...require("./jobs_test.js"),
   ...require("./many_test.js"),
   ...require("./path_test.js"),
