@@ -274,7 +274,7 @@ export function firstSteps(view) {
     if (isHidden() || !health.known) return;
     const turn = ++reads;
     try {
-      const [first] = (await need("/v1/projects?page_size=1")).projects;
+      const [first] = (await need("/v1/projects?page_size=1")).items;
       if (!first && !isHidden()) localStorage.setItem(KEPT, "shown");
       if (!isGuided() && !isFinished) return;
       const found = first ? await readProgress(first.name) : {};

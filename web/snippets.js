@@ -106,8 +106,7 @@ for (;;) {
     },
     Go: {
       install: `go mod init app
-go mod edit -replace confman.invalid/confman=../confman/sdk/go
-go get confman.invalid/confman`,
+go mod edit -replace confman.invalid/confman=../confman/sdk/go`,
       file: "main.go",
       code: `package main
 
@@ -137,7 +136,7 @@ func main() {
 \t\ttime.Sleep(2 * time.Second)
 \t}
 }`,
-      run: "go run .",
+      run: "go mod tidy && go run .",
     },
     Java: {
       install: `mvn -q -f ../confman/sdk/java/client -DskipTests package \\
