@@ -49,8 +49,8 @@ def screen(cluster: SecureCluster) -> Any:
 
 def prepare(language: str, install: str, clone: pathlib.Path, folder: pathlib.Path) -> str:
     """Returns the commands that install the SDK. Those of Java and C would repeat a long build."""
-    if language in ("go", "dotnet"):
-        shutil.copytree(pathlib.Path(ROOT, "sdk", language), clone / "sdk" / language)
+    if language == "dotnet":
+        shutil.copytree(pathlib.Path(ROOT, "sdk/dotnet"), clone / "sdk/dotnet")
     else:
         clone.symlink_to(ROOT)
     if language == "go":

@@ -1,5 +1,7 @@
 using System.ComponentModel.DataAnnotations;
 using Confman;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Options;
 
 var builder = Host.CreateApplicationBuilder(args); // or WebApplication.CreateBuilder
