@@ -123,6 +123,11 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     return span_is(name, "state") ? parse_state_filter(a, value) : ERR_BAD_REQUEST;
 }
 
+static bool is_page_parameter(struct span name)
+{
+    return span_is(name, "offset") || span_is(name, "names");
+}
+
 static enum err take_of_page(struct asking *a, struct span name, struct span value)
 {
     if (span_is(name, "offset")) {
@@ -171,7 +176,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (a->call->route == ROUTE_DRAFTS)
         return take_of_list(a, name, value);
-    if (a->call->route == ROUTE_DRAFT && (span_is(name, "offset") || span_is(name, "names")))
+    if (a->call->route == ROUTE_DRAFT && is_page_parameter(name))
         return take_of_page(a, name, value);
     *a->detail = "revision must be that of a draft's text, as its answers tell it";
     if (a->call->route == ROUTE_DRAFT && span_is(name, "revision"))
