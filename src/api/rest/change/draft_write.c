@@ -221,6 +221,20 @@ static void names_write(struct jsonw *w, const char *field, const char *kind,
     jsonw_array_end(w);
 }
 
+static void verbs_write(struct jsonw *w, unsigned verbs)
+{
+    static const char *const names[] = {
+        [DRAFT_EDIT] = "edit",       [DRAFT_DELETE] = "delete", [DRAFT_COMMENT] = "comment",
+        [DRAFT_APPROVE] = "approve", [DRAFT_REJECT] = "reject", [DRAFT_PUBLISH] = "publish",
+        [DRAFT_CANCEL] = "cancel",
+    };
+    jsonw_put_array(w, "may");
+    for (unsigned verb = 0; verb <= DRAFT_CANCEL; verb++)
+        if (verbs & (1u << verb))
+            jsonw_text(w, span_text(names[verb]));
+    jsonw_array_end(w);
+}
+
 static void whole_write(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
                         struct draft *d, struct arena *arena)
 {
@@ -243,6 +257,8 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     struct auth_names holders = draft_key_holders(c.world, kv, d, arena);
     if (holders.n)
         jsonw_put_texts(w, "key_holders", holders.items, holders.n);
+    if (c.draft->verb == DRAFT_GET)
+        verbs_write(w, draft_allowed_verbs(&c, d, kv, arena));
     approvals_write(w, &c, kv, d, arena);
     jsonw_name(w, "changes");
     config_write_jdoc_as_json(w, d->changes);

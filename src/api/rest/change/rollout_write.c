@@ -376,6 +376,22 @@ static void log_write(struct jsonw *w, const struct rest_call *call, const struc
     jsonw_array_end(w);
 }
 
+static void verbs_write(struct jsonw *w, const struct rest_call *call, const struct rollout *r,
+                        const struct kv *kv, struct arena *arena)
+{
+    static const char *const names[] = { [ROLLOUT_PAUSE] = "pause",
+                                         [ROLLOUT_RESUME] = "resume",
+                                         [ROLLOUT_APPROVE] = "approve",
+                                         [ROLLOUT_NEXT] = "next",
+                                         [ROLLOUT_ABORT] = "abort" };
+    const char *unused;
+    jsonw_put_array(w, "may");
+    for (enum rollout_verb verb = ROLLOUT_PAUSE; verb <= ROLLOUT_ABORT; verb++)
+        if (rollout_authorize_command(r, verb, call->world, kv, arena, &unused) == ERR_OK)
+            jsonw_text(w, span_text(names[verb]));
+    jsonw_array_end(w);
+}
+
 /* Responds with a rollout's details. A caller who may stop the rollout but may not read all of its
  * keys gets only its id and state. */
 void rest_respond_with_rollout(const struct rest_call *call, const struct rollout *r,
@@ -397,6 +413,8 @@ void rest_respond_with_rollout(const struct rest_call *call, const struct rollou
     }
     if (set)
         change_write_notes(w, set, change_set_warning(set, arena));
+    if (call->rollout->what == ROLLOUTS_GET && r->state.phase < ROLLOUT_DONE)
+        verbs_write(w, call, r, kv, arena);
     changes_write(w, call, r, kv, arena);
     bool undone = r->state.phase == ROLLOUT_UNDONE;
     waves_write(w, r, undone ? NULL : live->census, arena);

@@ -678,12 +678,10 @@ static void check_final_reviews(struct change_set *c, const struct draft *d, con
     }
 }
 
-static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
-                             struct arena *arena)
+/* A deletion erases the draft's reviews, so being allowed to edit it is not always enough. */
+static void check_may_erase(struct change_set *c, struct draft *d, const struct kv *kv,
+                            struct arena *arena)
 {
-    if (emergency_is_unreviewed(kv, d->emergency, d->id, arena))
-        emergency_delete(c, d, arena);
-    require_editor(c, kv, d, arena);
     if (c->n_faults || !user_name_for_fair_share_limit(c->world).len)
         return;
     draft_load_events(kv, d, arena);
@@ -692,6 +690,44 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
     check_earlier_rejections(c, d, kv);
     if (config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
         check_final_reviews(c, d, kv);
+}
+
+static void check_may_delete(struct change_set *c, struct draft *d, const struct kv *kv,
+                             struct arena *arena)
+{
+    if (emergency_is_unreviewed(kv, d->emergency, d->id, arena))
+        emergency_delete(c, d, arena);
+    require_editor(c, kv, d, arena);
+    check_may_erase(c, d, kv, arena);
+}
+
+unsigned draft_allowed_verbs(const struct change_set *c, struct draft *d, const struct kv *kv,
+                             struct arena *arena)
+{
+    struct draft_request cancels = { .verb = DRAFT_CANCEL };
+    struct change_set trial;
+    change_set_init(&trial, arena);
+    trial.world = c->world;
+    trial.draft = &cancels;
+    bool proposes = draft_check_permission_to_propose(c, SPAN_NONE) == ERR_OK;
+    bool reviews = draft_authorize_reviewer(c, kv, arena) == ERR_OK;
+    bool edits = draft_authorize_edit(c, kv, d, arena) == ERR_OK;
+    bool may[] = {
+        [DRAFT_EDIT] = edits,
+        [DRAFT_COMMENT] = proposes || reviews,
+        [DRAFT_APPROVE] = reviews && !draft_why_caller_cannot_approve(c, kv, d, arena),
+        [DRAFT_REJECT] = reviews || (proposes && caller_is_ordinary_author(c, d, kv)),
+        [DRAFT_PUBLISH] = draft_authorize_publish(c) == ERR_OK,
+        [DRAFT_CANCEL] =
+            d->state == DRAFT_SCHEDULED && draft_authorize_edit(&trial, kv, d, arena) == ERR_OK,
+    };
+    if (edits)
+        check_may_erase(&trial, d, kv, arena);
+    may[DRAFT_DELETE] = edits && !trial.n_faults;
+    unsigned verbs = 0;
+    for (unsigned verb = 0; verb <= DRAFT_CANCEL; verb++)
+        verbs |= may[verb] ? 1u << verb : 0;
+    return verbs;
 }
 
 static void remove_draft(struct change_set *c, const struct draft *d, struct arena *arena)

@@ -178,6 +178,10 @@ enum err draft_get_error_for_missing_draft(const struct change_set *c,
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
                               struct arena *arena) MUST_CHECK;
+/* Returns the verbs that the caller's permissions allow, as bits of enum draft_verb. `c` holds the
+ * draft's changes. DRAFT_PUBLISH also stands for scheduling. */
+unsigned draft_allowed_verbs(const struct change_set *c, struct draft *d, const struct kv *kv,
+                             struct arena *arena);
 /* Checks that the caller can propose, approve or publish a draft that changes only this key.
  * DRAFT_APPROVE also succeeds if a guard requires a rollout for the key and the caller can approve
  * that rollout's waves. */

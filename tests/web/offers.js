@@ -1,0 +1,102 @@
+// Runs in the page: presses every enabled button of a screen, and of the dialogs that these open.
+
+// Returns a line for each press. `done` lists the presses that need no repetition.
+async function pressEverything({ hash, done }) {
+  const QUIET_MS = 25,
+    DEPTH_MAX = 3;
+  const LAST = /^(Delete|Remove|Destroy|Reject|Roll back|Publish|Skip|Take out)/;
+  // Sorting, filters and tabs.
+  const VIEWING = "th *, [role=columnheader] *, [aria-pressed], [aria-label=Close]";
+  const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+  const all = (selector, root = document) => [...root.querySelectorAll(selector)];
+  const labelOf = (x) => (x.ariaLabel || x.textContent).trim();
+  const dialogs = () => all("dialog[open]");
+
+  if (!window.traffic) {
+    const { fetch } = window,
+      traffic = (window.traffic = { open: 0, changes: 0, seen: [] });
+    window.fetch = async (url, options = {}) => {
+      const { method = "GET" } = options,
+        { seen } = traffic;
+      traffic.open++;
+      try {
+        const answer = await fetch(url, options),
+          text = await answer.clone().text();
+        seen.push({ method, url, status: answer.status, text });
+        return answer;
+      } finally {
+        traffic.open--;
+        traffic.changes++;
+      }
+    };
+    new MutationObserver(() => traffic.changes++).observe(document.body, {
+      childList: true,
+      subtree: true,
+    });
+  }
+  const { traffic } = window;
+  async function settle() {
+    for (let before; before !== traffic.changes || traffic.open; await sleep(QUIET_MS))
+      before = traffic.changes;
+  }
+  async function reopen() {
+    for (const x of dialogs()) x.remove();
+    (await import("/ui/unsaved.js")).discardAllUnsaved();
+    history.replaceState(history.state, "", hash);
+    dispatchEvent(new Event("viewstale"));
+    await settle();
+  }
+  function fill(root) {
+    for (const box of all("input, textarea", root)) {
+      if (box.value || box.readOnly || !/^(text|textarea|password|number)$/.test(box.type)) continue;
+      box.value = box.type === "number" ? "7" : "tried";
+      box.dispatchEvent(new Event("input", { bubbles: true }));
+    }
+  }
+  const enabled = (selector) => all(selector).filter((x) => !x.disabled && !x.closest("[hidden]"));
+  const offered = () => enabled(`${document.querySelector(".drawer") ? ".drawer" : "main"} button:not(${VIEWING})`);
+  const failures = () =>
+    all(".problem:not([hidden]), .verdicts li:has(.bad), .hint.bad, .empty h2")
+      .map((x) => x.textContent)
+      .filter(Boolean);
+
+  const results = [],
+    pressed = new Set(done);
+  await reopen();
+  for (;;) {
+    const left = offered().filter((x) => !pressed.has(labelOf(x)));
+    let next = left.find((x) => !LAST.test(labelOf(x))) ?? left[0];
+    if (!next) return results;
+    const label = labelOf(next),
+      before = failures(),
+      seen = (traffic.seen = []);
+    let depth = 0;
+    pressed.add(label);
+    while (next && depth < DEPTH_MAX) {
+      const from = dialogs().at(-1);
+      next.click();
+      await settle();
+      const top = dialogs().at(-1);
+      if (!top || top === from) break;
+      depth++;
+      fill(top);
+      await settle();
+      next = all("footer button:not(:first-child)", top).findLast((x) => !x.disabled && !x.hidden);
+    }
+    const shown = failures().filter((x) => !before.includes(x));
+    const denied = seen.filter((x) => x.status === 403 && x.text.includes('"permission_denied"'));
+    results.push({
+      label,
+      shown,
+      asked: depth > 0,
+      wrote: seen.some((x) => x.method !== "GET" && x.status < 300 && !/dry_run/.test(x.url)),
+      // A read in the background may be refused, as long as the person is not told so.
+      refused: denied
+        .filter((x) => x.method !== "GET" || shown.some((y) => /permission|You cannot/i.test(y)))
+        .map((x) => `${x.method} ${x.url}: ${JSON.parse(x.text).detail}`),
+    });
+    if (location.hash !== hash || dialogs().length || shown.length) await reopen();
+  }
+}
+
+module.exports = { pressEverything };
