@@ -130,6 +130,7 @@ export function audit(view) {
     try {
       const page = await collect(filters(), PAGE, until, () => mine !== asked);
       if (mine !== asked) return;
+      exporter.hidden = false;
       lines = [...(until ? lines : []), ...page.lines];
       gaps = [...new Set([...(until ? gaps : []), ...page.gaps])];
       update(
@@ -148,7 +149,9 @@ export function audit(view) {
         page.until && button("Older lines", () => read(page.until), { "data-until": page.until }),
       );
     } catch (e) {
-      if (mine === asked) update(body, card("", failure(e, "the audit log", read)));
+      if (mine !== asked) return;
+      exporter.hidden = e.status === 403;
+      update(body, card("", failure(e, "the audit log", read)));
     }
   }
   const soon = debounced(PAUSE_MS, read);

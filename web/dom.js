@@ -88,6 +88,16 @@ export const sentence = (text) =>
 export const explain = (e) => [...new Set([e.message, ...(e.faults || [])])];
 
 /**
+ * The server names a field as its API does. A control with that name in "data-field" has the label.
+ * @type {(form: HTMLElement, text: string) => string}
+ */
+const withLabel = (form, text) =>
+  text.replace(
+    /^\w+(?=[ :])/,
+    (name) => form.querySelector(`[data-field="${name}"]`)?.labels[0].textContent ?? name,
+  );
+
+/**
  * A modal dialog. If submit throws, the dialog shows the message and stays open. Resolves with
  * submit's result, or undefined if it was cancelled. other is a second way to end it; begun gets
  * both buttons; a sheet stands where the drawer does. Esc and Back ask first if the user has typed
@@ -142,9 +152,9 @@ export function dialog(of) {
         node.close();
       } catch (e) {
         const listed = [...node.querySelectorAll(".verdicts li")].map((x) => x.textContent);
-        const [first = "This was refused for the reason shown above.", ...more] = explain(e).filter(
-          (x) => !listed.includes(x),
-        );
+        const [first = "This was refused for the reason shown above.", ...more] = explain(e)
+          .filter((x) => !listed.includes(x))
+          .map((x) => withLabel(node, x));
         const items = more.map((x) => h("li", {}, x));
         refill(problem, first, items.length > 0 && h("ul", {}, items));
         problem.hidden = Boolean(e.shown);

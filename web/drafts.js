@@ -49,9 +49,8 @@ import {
 } from "./publish.js";
 import { demanding, reachVerdicts } from "./reach.js";
 import { consentFor } from "./refusal.js";
-import { can, canConfigs, canFlags } from "./rights.js";
 import { startRollout } from "./rollout_start.js";
-import { shortEnvironment, titleIn } from "./scope.js";
+import { helpers, shortEnvironment, titleIn } from "./scope.js";
 import { urlOf } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { address } from "./view.js";
@@ -342,7 +341,7 @@ function drawDraft(view, d, changed) {
         : Promise.reject(e),
     );
   function schedule() {
-    const at = input("", { type: "datetime-local" }),
+    const at = input("", { type: "datetime-local", "data-field": "at" }),
       atField = field("Time", at, "In this browser's time zone");
     let rollout = mustRoll;
     return dialog({
@@ -396,32 +395,31 @@ function drawDraft(view, d, changed) {
           submit: replace,
         });
 
-  const able = (verb) => d.changes.every((x) => can(verb, { environment: d.environment, ...x }));
+  const may = (verb) => d.may.includes(verb);
   const me = who().user || "anonymous",
     { needed, given, author_may_approve } = d.approvals;
-  const live = ["open", "failed", "scheduled"].includes(d.state),
-    owns = me === d.author || able("approve");
+  const live = ["open", "failed", "scheduled"].includes(d.state);
   const ready = given.length >= needed && !d.conflicts?.length && !d.approvals.blocked;
-  // The right to approve in the guarded environments is enough, wherever the draft writes.
-  const guarded = demanding(d, "approvals");
-  const approvesFor = (project) =>
-    guarded.some((environment) => can("approve", { environment, key: `${project}/` }));
-  const reviews =
-    able("approve") ||
-    (d.approvals.missing || []).some((x) => x.project && approvesFor(x.project)) ||
-    (guarded.length > 0 &&
-      guarded.every((x) => canConfigs("approve", x) || canFlags("approve", x)));
   const rolls = !isLarge(d) && canRollOut(d.items || []),
     mustRoll = rolls && demanding(d, "rollout").length > 0;
   const reach = [...warningVerdicts(d), ...reachVerdicts(d, writtenBy(d.items || []))];
-  const approves =
-    live && reviews && !given.includes(me) && (!authors(d).includes(me) || author_may_approve);
+  const approves = live && may("approve") && !given.includes(me);
+  const awaited = ready ? !may("publish") && "publish" : !approves && "approve";
   view.drawer({
     title: d.title || `Draft ${d.id}`,
     close,
     summary: [`Draft ${d.id} by ${d.author}, `, since(d.updated_at)],
     body: [
-      standing(d, owns && action("Propose again", renew, "is proposed again", "small"), mustRoll),
+      standing(
+        d,
+        may("edit") && action("Propose again", renew, "is proposed again", "small"),
+        mustRoll,
+      ),
+      d.state === "open" &&
+        (ready || given.length < needed) &&
+        awaited &&
+        who().authentication &&
+        hint(`Ask ${helpers(view.project, "approver")} to ${awaited} it.`),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
       neighbors("It comes after ", d.follows),
       neighbors("It comes before ", d.followed_by),
@@ -449,7 +447,7 @@ function drawDraft(view, d, changed) {
           ),
         ),
       (d.state !== "published" || reviewsEmergency(d)) &&
-        (reviews || able("propose")) &&
+        may("comment") &&
         h(
           "div",
           { class: "group" },
@@ -458,12 +456,15 @@ function drawDraft(view, d, changed) {
         ),
     ],
     footer: [
-      owns && d.emergency !== "unreviewed" && action("Delete…", remove, "is deleted", "quiet"),
+      may("delete") &&
+        d.state !== "rolling" &&
+        d.emergency !== "unreviewed" &&
+        action("Delete…", remove, "is deleted", "quiet"),
       reviewsEmergency(d) && action("Approve", () => say("approve"), "is reviewed", "primary"),
-      live && (reviews || owns) && action("Reject", () => say("reject"), "is rejected"),
+      live && may("reject") && action("Reject", () => say("reject"), "is rejected"),
       approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
       live &&
-        (able("publish") || (d.state === "scheduled" && (reviews || owns))) &&
+        may(d.state === "scheduled" ? "cancel" : "publish") &&
         (d.state === "scheduled"
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [

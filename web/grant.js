@@ -5,6 +5,7 @@ import { call, find, get, update } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { chainOf } from "./store.js";
 
+const PASSWORD_BYTES_MAX = 72;
 /** @type {import("./parts.js").Choice[]} */
 const KINDS = [
   ["environment", "Configs and flags"],
@@ -46,6 +47,9 @@ export const rolePath = (name) => `/v1/roles/${encodeURIComponent(name)}`;
  */
 export const createUser = async (name, password, nameField, created) => {
   if (!name) nameField.refuse("A user needs a name.");
+  // The user is created by one request and gets the password by a second, which must not fail.
+  if (new Blob([password]).size > PASSWORD_BYTES_MAX)
+    throw new Error(`The password is longer than ${PASSWORD_BYTES_MAX} bytes. Choose a shorter one.`);
   if (!(await find(userPath(name)))) await update(userPath(name), { create: true });
   else if (!created.has(userPath(name))) nameField.refuse(`${name} exists already.`);
   created.add(userPath(name));

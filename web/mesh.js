@@ -23,6 +23,7 @@ import {
   update,
 } from "./parts.js";
 import { review } from "./publish.js";
+import { canConfig } from "./rights.js";
 import { urlOf } from "./store.js";
 import { address } from "./view.js";
 
@@ -199,6 +200,7 @@ function routeRow(config, { path, headers, to }, at) {
     meter(to.map((x, i) => [x.percent / 100, toneOf(i)])),
     to.length > 1 &&
       !config.invalid &&
+      canConfig("propose", environment, config.config) &&
       rowButton("Change split", () => changeSplit(config, at).catch(complain)),
   ];
 }

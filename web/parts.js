@@ -1,5 +1,5 @@
 // The UI components that the views are built from.
-import { h, svg, button, icon, copy, count, refill } from "./dom.js";
+import { h, svg, button, icon, copy, count, refill, sentence } from "./dom.js";
 import { who } from "./http.js";
 import { STATES } from "./icons.js";
 import { directionOf, keyOfCell, nextOrder, sortButton, sorted } from "./sort.js";
@@ -179,7 +179,9 @@ export const failure = (e, what, retry) => {
   const request = `Please give ${who().user} permission to read ${what}: ${location.href}`;
   return empty(
     `You cannot read ${what}`,
-    "None of your roles has this permission. An administrator can grant it.",
+    e.body?.help
+      ? sentence(e.body.help)
+      : "None of your roles has this permission. An administrator can grant it.",
     button("Copy a request", () => copy(request, "The request is copied.")),
   );
 };

@@ -18,6 +18,7 @@ import { problemBanner } from "./projects.js";
 import { canConfig, canFlag, mayAll } from "./rights.js";
 import {
   isInProject,
+  helpers,
   labelOf,
   mayAudit,
   prefixesOf,
@@ -54,6 +55,10 @@ const TABS = {
   audit: "Audit",
 };
 
+/** @type {(project: Project) => boolean} */
+const mayPropose = ({ name, environments: all }) =>
+  all.some((x) => canConfig("propose", x, `${name}/`));
+
 /**
  * Reads the project that the URL names, and adds the tabs that lead to its other views. Returns
  * false if the view must not open.
@@ -74,6 +79,10 @@ export async function enterProject(view) {
   view.project = project;
   selectProject(project);
   if (isGuided()) view.root.append(guideBanner());
+  if (!mayPropose(project)) {
+    const text = `You can read this project, but not change it. Ask ${helpers(project, "owner")}.`;
+    view.root.append(h("p", { class: "hint project-note" }, text));
+  }
   if (!Object.keys(TABS).includes(view.name)) return true; // a flag has tabs of its own
   const tabs = Object.entries(TABS)
     .filter(([x]) => x !== "audit" || mayAudit(project))
@@ -318,7 +327,7 @@ export async function project(view) {
       h(
         "div",
         { class: "actions" },
-        project.environments.some((x) => canConfig("propose", x, `${project.name}/`)) &&
+        mayPropose(project) &&
           button("Roll back…", () => rollBackProject(latest).catch(complain)),
         project.role === "developer" &&
           project.review.length > 0 &&

@@ -1,5 +1,5 @@
 // Quotas: how many keys and bytes prefixes may have, how many requests a second they and users get.
-import { h, bytes, count, dialog, field, note } from "./dom.js";
+import { h, bytes, count, dialog, field, note, orStay } from "./dom.js";
 import { call, get } from "./http.js";
 import {
   addButton,
@@ -10,11 +10,14 @@ import {
   head,
   hint,
   meter,
-  redraw,
   rowButton,
   table,
+  update,
 } from "./parts.js";
 import { mayAll } from "./rights.js";
+
+const EVERY_MS = 2000;
+const LIMITS = ["max_keys", "max_bytes", "rate", "burst"];
 
 const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
 const isUser = (q) => q.user !== undefined;
@@ -37,6 +40,23 @@ function used(now, most, format) {
 const ratio = (q) =>
   q.rate ? `${count(q.rate)}/s${q.burst ? `, burst ${count(q.burst)}` : ""}` : "no limit";
 
+/** @type {(user: boolean, submit: () => Promise<any>) => Promise<any>} */
+const confirmUnnamed = (user, submit) =>
+  dialog({
+    title: user ? "Limit all anonymous callers?" : "Limit all keys?",
+    action: "Limit all",
+    danger: true,
+    body: h(
+      "p",
+      {},
+      user
+        ? "Without a name, the quota applies to every client that has not signed in."
+        : "Without a name, the quota covers the configs, flags, secrets and services of every " +
+            "project. Once it is used up, their writes fail.",
+    ),
+    submit,
+  });
+
 async function ask(q) {
   const kind = h(
     "select",
@@ -48,7 +68,8 @@ async function ask(q) {
       h("option", { value: v, selected: q ? isUser(q) === (v === "user") : false }, t),
     ),
   );
-  const number = (value) => h("input", { type: "number", min: "0", step: "1", value: value || "" });
+  const number = (of) =>
+    h("input", { type: "number", min: "0", step: "1", value: q?.[of] || "", "data-field": of });
   const name = h("input", {
     spellcheck: "false",
     class: "mono",
@@ -56,10 +77,7 @@ async function ask(q) {
     placeholder: "team-a/",
     autofocus: !q,
   });
-  const keys = number(q && q.max_keys),
-    size = number(q && q.max_bytes),
-    rate = number(q && q.rate),
-    burst = number(q && q.burst);
+  const [keys, size, rate, burst] = LIMITS.map(number);
   const store = h(
     "div",
     { class: "fields" },
@@ -92,14 +110,15 @@ async function ask(q) {
       const taken = (x) => isUser(x) === user && nameOf(x) === name.value;
       const now = (await get("/v1/quotas")).quotas.find(taken);
       if (!q && now) nameField.refuse("It has a quota already. Change that one instead.");
-      if (q && ["max_keys", "max_bytes", "rate", "burst"].some((x) => q[x] !== now?.[x]))
+      if (q && LIMITS.some((x) => q[x] !== now?.[x]))
         throw new Error("Somebody changed this quota meanwhile. Cancel, and open it again.");
       const body = {
         ...(user ? {} : { max_keys: value(keys), max_bytes: value(size) }),
         rate: value(rate),
         burst: value(burst),
       };
-      await call("PUT", pathOf(user, name.value), body);
+      const save = () => call("PUT", pathOf(user, name.value), body);
+      await (q || name.value ? save() : orStay(confirmUnnamed(user, save)));
       note("The quota is saved.");
     },
   });
@@ -107,8 +126,11 @@ async function ask(q) {
 
 /** @param {import("./view.js").View} view */
 export function quotas(view) {
+  let all = [];
+  // A row stays while it looks the same, and its sizes are rounded.
+  const latest = (q) => all.find((x) => isUser(x) === isUser(q) && nameOf(x) === nameOf(q));
   const place = card("", null),
-    edit = (q) => ask(q).then(read);
+    edit = (q) => ask(q && latest(q)).then(read);
   view.root.append(head("Quotas and rates", "", mayAll() && addButton("New quota", edit)), place);
   async function remove(q) {
     const done = await dialog({
@@ -134,21 +156,23 @@ export function quotas(view) {
   ];
   async function read() {
     try {
-      const { quotas: all } = await get("/v1/quotas");
-      redraw(
+      all = (await get("/v1/quotas")).quotas;
+      update(
         place,
         all.length
           ? table("Quotas", ["Applies to", "Kind", "Keys", "Bytes", "Requests", ">"], all.map(row))
           : empty(
               "No quotas yet",
               "A quota limits what a prefix may store, or how many requests a user may send.",
-              addButton("Create a quota", edit, ""),
+              mayAll() && addButton("Create a quota", edit, ""),
             ),
       );
     } catch (e) {
-      redraw(place, failure(e, "the quotas", read));
+      update(place, failure(e, "the quotas", read));
     }
   }
   view.keys.n = () => mayAll() && edit();
-  read();
+  // Each refusal would be a line in the audit log.
+  if (mayAll()) view.every(EVERY_MS, read);
+  else read();
 }

@@ -16,6 +16,8 @@ const REWORDINGS = [
     /; correct the name, or create it with: confman environment set \S+$/,
     ". Correct the name, or add it under “Manage environments…”",
   ],
+  [/^(a quota needs a limit): rate, .*/, "$1. Fill in at least one; a burst also needs a rate"],
+  [/^from and to are the same name$/, "that is its name already"],
   [/ with a change_log$/, " with a reason. Select fewer"],
   [/[,;:] (or use |to delete it anyway, use \?)?force=true\b.*$/, ""],
   [

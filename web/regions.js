@@ -612,7 +612,7 @@ const prefixTable = (status, read) =>
         ? stated("hold", `moving from ${p.home} to ${p.moving_to}`)
         : p.home || (p.policy === "home" ? "one region" : "every region"),
       p.changing ? stated("hold", "being changed") : p.regions.join(", "),
-      status.upgraded && p.prefix !== "confman/"
+      mayAll() && status.upgraded && p.prefix !== "confman/"
         ? rowButton(
             "Change",
             () =>
@@ -623,7 +623,7 @@ const prefixTable = (status, read) =>
             `Change ${p.prefix}`,
           )
         : null,
-      p.home && p.regions.length > 1
+      mayAll() && p.home && p.regions.length > 1
         ? rowButton(
             "Move home",
             () => moveHome(p, status.self).then(read),
@@ -746,8 +746,8 @@ const failoverCard = (f, names, read) =>
   card(
     "Failover mode",
     padded(hint(describeFailover(f))),
-    rowButton("Mark shards", () => markShards(f, names).then(read)),
-    rowButton("Change the mode", () => changeFailoverMode(f).then(read)),
+    mayAll() && rowButton("Mark shards", () => markShards(f, names).then(read)),
+    mayAll() && rowButton("Change the mode", () => changeFailoverMode(f).then(read)),
   );
 
 /** @param {View} view */
@@ -796,7 +796,7 @@ export function regions(view) {
           "Regions",
           status.self && `You are in ${status.self}`,
           ...outageButtons(status, read),
-          status.epoch ? addButton("Add region", add) : null,
+          status.epoch && mayAll() ? addButton("Add region", add) : null,
         ),
       );
       if (!status.epoch)
@@ -824,7 +824,7 @@ export function regions(view) {
         card(
           "Shared prefixes",
           prefixTable(status, read),
-          rowButton("Share a prefix", () => sharePrefix(names).then(read)),
+          mayAll() && rowButton("Share a prefix", () => sharePrefix(names).then(read)),
         ),
       );
       update(mode, failoverCard(status.failover, names, read));

@@ -46,6 +46,13 @@ export const waveName = (r, wave) =>
   wave.name.replace(/^(\d+) unit/, `$1 ${nounOf(r)}`).replace(/^everybody$/, "all");
 
 /**
+ * The reasons of its gates use the same words.
+ * @type {(r: any, text: string) => string}
+ */
+export const reasonText = (r, text) =>
+  text.replace(/(?<=\b(\d+|no|a|other) )unit(?=s?\b)/g, () => nounOf(r));
+
+/**
  * Who has the change once a wave has started, as in "2 of 3 hosts".
  * @type {(r: any, i: number) => string}
  */

@@ -34,9 +34,8 @@ import {
   table,
   update,
 } from "./parts.js";
-import { can, mayBelow } from "./rights.js";
 import { activeRollouts } from "./rollout_marks.js";
-import { duration, nounOf, waveName } from "./rollout_start.js";
+import { duration, nounOf, reasonText, waveName } from "./rollout_start.js";
 import { address } from "./view.js";
 
 /** @typedef {Record<string, any> & Record<"waves" | "gates" | "changes" | "log", any[]>} Rollout */
@@ -95,13 +94,6 @@ const titleOf = ({ changes }) =>
 const environmentsOf = (r) => [...new Set(r.changes.map((c) => c.environment))].join(", ");
 /** @param {Rollout} r */
 const isActive = (r) => r.state !== "done" && r.state !== "undone";
-/**
- * An approver of an environment that inherits the change can steer its rollout too.
- * @param {Rollout} r
- */
-const steers = (r) =>
-  mayBelow("write", "confman/approve/") ||
-  r.changes.some((c) => ["publish", "put", "delete"].some((verb) => can(verb, c)));
 /** @param {Rollout} r */
 const standing = (r) =>
   STATES[r.state][1] +
@@ -111,7 +103,7 @@ const standing = (r) =>
 function whyOf(r) {
   if (!r.why) return "";
   if (r.state === "waiting") return sentence(`It waits ${r.why}`);
-  const text = r.gate ? r.why.replace(`${r.gate}: `, "") : r.why;
+  const text = r.gate ? reasonText(r, r.why.replace(`${r.gate}: `, "")) : r.why;
   const why = r.gate === "metric" ? `${text}.` : sentence(text); // a name keeps its case
   return r.state === "held" ? `${why} It resumes automatically once that is resolved.` : why;
 }
@@ -229,11 +221,11 @@ function gates(r, send) {
                   g.metric ? `The metric ${g.metric}` : GATES[g.gate],
                   [
                       (g.query || g.hook) && h("span", { class : "mono" }, g.query || g.hook),
-                      !g.metric && (g.why ? sentence(g.why) : "No answer yet."),
+                      !g.metric && (g.why ? sentence(reasonText(r, g.why)) : "No answer yet."),
                       g.gate === "clients" && r.reporters &&
                           `Only the clients of ${r.reporters.join(", ")} count.`,
                   ],
-                  g.gate === "person" && g.verdict === "holds" && steers(r) &&
+                  g.gate === "person" && g.verdict === "holds" && r.may.includes("approve") &&
                       button("Approve", approve, { class : "small" }),
                   ),
               ),
@@ -326,10 +318,13 @@ const events = (r) =>
       [...r.log].reverse().map((e) => {
         const what =
           e.what === "wave" ? `Wave ${e.wave} began` : EVENTS[e.what] || STATES[e.what]?.[1];
+        let why = e.why;
+        if (why && e.what === "wave") why = waveName(r, { name: why });
+        else if (why && !e.by) why = reasonText(r, why);
         return reason(
           TONES[e.what] || "idle",
           e.by ? `${what} by ${e.by}` : what,
-          [e.what === "wave" && e.why ? waveName(r, { name: e.why }) : e.why],
+          [why],
           hint(clock(e.time)),
         );
       }),
@@ -393,16 +388,20 @@ function actions(r, send) {
     });
   };
   const paused = r.state === "paused";
+  const turn = paused ? "resume" : "pause";
   return [
-    button(
-      "Roll back…",
-      asking("Roll back", "abort", "All clients get the old value back at once."),
-      { class: "danger-text" },
-    ),
-    button(paused ? "Resume" : "Pause", () => send(paused ? "resume" : "pause").catch(complain), {
-      class: paused && "primary",
-    }),
+    r.may.includes("abort") &&
+      button(
+        "Roll back…",
+        asking("Roll back", "abort", "All clients get the old value back at once."),
+        { class: "danger-text" },
+      ),
+    r.may.includes(turn) &&
+      button(paused ? "Resume" : "Pause", () => send(turn).catch(complain), {
+        class: paused && "primary",
+      }),
     !paused &&
+      r.may.includes("next") &&
       button(
         "Skip ahead…",
         asking(
@@ -430,13 +429,13 @@ async function detail(view, again) {
         titleOf(r),
       ],
       `in ${environmentsOf(r)}, by ${r.started_by}, since ${clock(r.started_at)}`,
-      isActive(r) && steers(r) && actions(r, send),
+      isActive(r) && actions(r, send),
     ),
     [
       banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), whyOf(r)]),
       r.stopped_here && banner("bad", "This region has gone back to the old values."),
       isActive(r) &&
-        !steers(r) &&
+        !r.may.length &&
         hint(`To pause it or roll it back, ask ${r.started_by} or an approver.`),
       stillRunning(r),
       waves(r),

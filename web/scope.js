@@ -60,6 +60,19 @@ export const isInProject = (project, roles = /@/) =>
 /** @type {(project: Project) => boolean} */
 export const mayManage = (project) => mayAll() || project.role === "owner";
 
+const NAMES_MAX = 3;
+/**
+ * Says whom to ask, as in "an owner (ann, bob)". An owner can do what an approver can.
+ * @type {(project: Project | null, role: "approver" | "owner") => string}
+ */
+export function helpers(project, role) {
+  const names = (project?.members ?? [])
+    .filter((x) => [role, "owner"].includes(x.role) && !x.disabled && x.user !== who().user)
+    .map((x) => x.user.replace(/^group:[^:]+:/, "the group "));
+  const more = names.length > NAMES_MAX ? ", …" : "";
+  return `an ${role}${names.length ? ` (${names.slice(0, NAMES_MAX).join(", ")}${more})` : ""}`;
+}
+
 /**
  * Whether the user can ask who has access to what this project owns, or else any project.
  * @type {(project?: string) => boolean}

@@ -90,7 +90,9 @@ function row(s) {
       "div",
       {},
       rowButton("Verify", () => verify(s), `Verify ${s.name}`),
-      s.runner ? "" : rowButton("Forget", () => forget(s.name), `Forget ${s.name}`),
+      !s.runner &&
+        mayBelow("write", `confman/sink/${s.name}/`) &&
+        rowButton("Forget", () => forget(s.name), `Forget ${s.name}`),
     ),
   ];
 }

@@ -14,6 +14,7 @@ import {
   cut,
 } from "./parts.js";
 import { staticRoles } from "./rotations.js";
+import { mayBelow } from "./rights.js";
 import { address } from "./view.js";
 
 const EXAMPLE = 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n';
@@ -125,7 +126,7 @@ export function vault(view) {
     head(
       "Vault policies and mounts",
       summary,
-      addButton("New policy", () => change("")),
+      mayBelow("write", "confman/policy/") && addButton("New policy", () => change("")),
     ),
     body,
   );

@@ -144,7 +144,7 @@ def test_an_overwritten_rollout_is_undone_and_frees_its_draft():
         draft, first = f"/v1/drafts/{number}", start()
         overwrite(2)
         for shown in call("GET", first), call("GET", "/v1/rollouts?state=undone")["items"][0]:
-            assert (shown["state"], shown["why"]) == ("undone", "f was written for everybody")
+            assert (shown["state"], shown["why"]) == ("undone", "f was written for all clients")
         assert call("GET", "/v1/rollouts?state=going")["items"] == []
         for verb in "next", "pause", "resume":
             call("POST", f"{first}:{verb}", {}, refusal="rollout_state")

@@ -1,7 +1,7 @@
 // Runs in the page: presses every enabled button of a screen, and of the dialogs that these open.
 
-// Returns a line for each press. `done` lists the presses that need no repetition.
-async function pressEverything({ hash, done }) {
+// Returns what each press led to. `done` lists labels to skip, and `typed` goes into empty fields.
+async function pressEverything({ hash, done, typed }) {
   const QUIET_MS = 25,
     DEPTH_MAX = 3;
   const LAST = /^(Delete|Remove|Destroy|Reject|Roll back|Publish|Skip|Take out)/;
@@ -40,7 +40,6 @@ async function pressEverything({ hash, done }) {
       before = traffic.changes;
   }
   async function reopen() {
-    for (const x of dialogs()) x.remove();
     (await import("/ui/unsaved.js")).discardAllUnsaved();
     history.replaceState(history.state, "", hash);
     dispatchEvent(new Event("viewstale"));
@@ -49,7 +48,8 @@ async function pressEverything({ hash, done }) {
   function fill(root) {
     for (const box of all("input, textarea", root)) {
       if (box.value || box.readOnly || !/^(text|textarea|password|number)$/.test(box.type)) continue;
-      box.value = box.type === "number" ? "7" : "tried";
+      if (/^Prefix/.test(box.labels[0]?.textContent)) continue;
+      box.value = box.type === "number" ? "7" : typed;
       box.dispatchEvent(new Event("input", { bubbles: true }));
     }
   }
@@ -84,7 +84,7 @@ async function pressEverything({ hash, done }) {
       next = all("footer button:not(:first-child)", top).findLast((x) => !x.disabled && !x.hidden);
     }
     const shown = failures().filter((x) => !before.includes(x));
-    const denied = seen.filter((x) => x.status === 403 && x.text.includes('"permission_denied"'));
+    const denied = seen.filter((x) => x.status === 403 && /permission.denied/.test(x.text));
     results.push({
       label,
       shown,
@@ -93,9 +93,10 @@ async function pressEverything({ hash, done }) {
       // A read in the background may be refused, as long as the person is not told so.
       refused: denied
         .filter((x) => x.method !== "GET" || shown.some((y) => /permission|You cannot/i.test(y)))
-        .map((x) => `${x.method} ${x.url}: ${JSON.parse(x.text).detail}`),
+        .map((x) => `${x.method} ${x.url}: ${x.text}`),
     });
-    if (location.hash !== hash || dialogs().length || shown.length) await reopen();
+    for (const x of all("dialog[open], .alert")) x.remove();
+    if (location.hash !== hash) await reopen();
   }
 }
 

@@ -4,6 +4,7 @@ const { close } = require("./browser.js");
 const { pressEverything } = require("./offers.js");
 const { ROLES, project, root } = require("./roles.js");
 
+const API_WORDS = /\b[a-z]+_[a-z_]+\b|\?\w+=|\beverybody\b|\d units?\b/;
 const FLAG = { variants: { on: true, off: false }, defaultVariant: "on" };
 
 // Gives the project one of everything. Returns the addresses of the screens that show one thing.
@@ -48,23 +49,39 @@ async function furnish(shop) {
   return [`#/rollouts?id=${id}`, ...screens];
 }
 
+// The view of each entry in the side bar, within the project where it can be.
+const listsOf = async (page, project) =>
+  page.evaluate(
+    async (name) =>
+      Object.entries((await import("/ui/views.js")).VIEWS)
+        .filter(([view]) => view !== "flag")
+        .map(([view, { narrows }]) => `#/${view}${narrows ? `?project=${name}` : ""}`),
+    project,
+  );
+
 module.exports = {
   async role_members_are_offered_only_what_they_may_do() {
-    for (const role of (process.env.R || ROLES.join()).split(",")) {
-      const shop = await project(`offer-${role}`),
-        details = await furnish(shop),
-        page = await shop.open(role);
-      const views = await page.evaluate(async () =>
-        Object.entries((await import("/ui/views.js")).VIEWS).map(([name, v]) => [name, v.narrows]),
-      );
-      const lists = views.flatMap(([name, narrows]) => [`#/${name}`, ...(narrows ? [`#/${name}?project=${shop.name}`] : [])]);
-      for (const hash of [...details, ...lists]) {
-        const t = Date.now();
-        const results = await page.evaluate(pressEverything, { hash, done: [] });
-        console.log(role, hash, Date.now() - t, results.map((x) => x.label + (x.wrote ? "*" : "")).join(" | "));
-        for (const x of results) if (x.refused.length || x.shown.length) console.log(x.refused.length ? "   REFUSED" : "   shown", x.label, x.refused.join(), x.shown.join("//"));
+    const shop = await project("offer"),
+      details = await furnish(shop),
+      faults = [],
+      writers = new Set();
+    // Each role may do what the one before it may, so it skips the buttons that have worked.
+    const done = {};
+    for (const role of ROLES) {
+      const page = await shop.open(role, "#/search");
+      for (const hash of [...details, ...(await listsOf(page, shop.name))]) {
+        const what = { hash, done: (done[hash] ??= []), typed: "tried" };
+        for (const x of await page.evaluate(pressEverything, what)) {
+          if (process.env.TIMES) console.log(role, hash, JSON.stringify(x));
+          const jargon = x.shown.filter((text) => API_WORDS.test(text));
+          for (const y of [...x.refused, ...jargon]) faults.push(`${role}, ${hash}, ${x.label}: ${y}`);
+          if (x.wrote) writers.add(role);
+          if (!x.refused.length) done[hash].push(x.label);
+        }
       }
-      await close(page).catch((e) => console.log(e.message));
+      await close(page);
     }
+    assert.deepStrictEqual(faults, []);
+    assert.deepStrictEqual([...writers], ["developer", "approver", "owner"]);
   },
 };

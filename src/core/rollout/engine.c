@@ -102,7 +102,7 @@ static const char *overtaken_reason(const struct rollout *r, struct arena *arena
 {
     struct span environment, name;
     rollout_parse_key_environment_and_name(r->overtaken, &environment, &name);
-    return arena_format(arena, "%.*s was written for everybody", SPAN_ARG(name));
+    return arena_format(arena, "%.*s was written for all clients", SPAN_ARG(name));
 }
 
 const struct rollout *rollout_get_with_effective_state(const struct rollout *r, int64_t wall_ms,

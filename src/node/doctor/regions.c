@@ -33,11 +33,10 @@ static void check_regions(struct doctor_report *r)
             span_is(a->kind, "health") &&
             span_starts(a->text, ARENA_JOIN(r->arena, a->region, SPAN(" is recovering:")));
         struct doctor_finding *f =
-            a->region.len ? doctor_add(r, DOCTOR_REGIONS, recovers ? DOCTOR_WARNING : DOCTOR_ERROR,
-                                       NULL, "Region %.*s needs attention (%.*s)",
-                                       SPAN_ARG(a->region), SPAN_ARG(a->kind))
-                          : doctor_add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL,
-                                       "This region needs attention (%.*s)", SPAN_ARG(a->kind));
+            a->region.len
+                ? doctor_add(r, DOCTOR_REGIONS, recovers ? DOCTOR_WARNING : DOCTOR_ERROR, NULL,
+                             "Region %.*s needs attention", SPAN_ARG(a->region))
+                : doctor_add(r, DOCTOR_REGIONS, DOCTOR_ERROR, NULL, "This region needs attention");
         f->action = arena_text(r->arena, a->text);
         f->since_ms = a->since_ms;
         f->subject = ARENA_JOIN(r->arena, a->kind, SPAN(" "), a->region);

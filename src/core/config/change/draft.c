@@ -469,10 +469,12 @@ static void check_may_propose(struct change_set *c, struct arena *arena)
             project_explain_denial(c->world, key, PROJECT_DEVELOPER, "propose this change", arena);
         change_set_add_error(
             c, e, c->items[i].pointer,
-            why ? why : arena_format(arena,
-                         "permission denied: proposing this change needs the permission %s in "
-                         "environment %.*s",
-                         verb, SPAN_ARG(environment)));
+            why ? why
+                : arena_format(
+                      arena,
+                      "permission denied: proposing this change needs the permission %s in "
+                      "environment %.*s",
+                      verb, SPAN_ARG(environment)));
         return;
     }
 }
