@@ -53,7 +53,7 @@ async function pressEverything({ hash, done, typed }) {
       box.dispatchEvent(new Event("input", { bubbles: true }));
     }
   }
-  const enabled = (selector) => all(selector).filter((x) => !x.disabled && !x.closest("[hidden]"));
+  const enabled = (selector) => all(selector).filter((x) => !x.closest(":disabled, [hidden]"));
   const offered = () => enabled(`${document.querySelector(".drawer") ? ".drawer" : "main"} button:not(${VIEWING})`);
   const failures = () =>
     all(".problem:not([hidden]), .verdicts li:has(.bad), .hint.bad, .empty h2")

@@ -1,8 +1,8 @@
 // What each role of a project is offered.
 const assert = require("node:assert");
-const { close } = require("./browser.js");
+const { close, inspectEveryLook } = require("./browser.js");
 const { pressEverything } = require("./offers.js");
-const { ROLES, project, root } = require("./roles.js");
+const { ROLES, openAs, project, root } = require("./roles.js");
 
 const API_WORDS = /\b[a-z]+_[a-z_]+\b|\?\w+=|\beverybody\b|\d units?\b/;
 const FLAG = { variants: { on: true, off: false }, defaultVariant: "on" };
@@ -83,5 +83,37 @@ module.exports = {
     }
     assert.deepStrictEqual(faults, []);
     assert.deepStrictEqual([...writers], ["developer", "approver", "owner"]);
+  },
+
+  async role_root_is_asked_before_a_quota_on_all_keys_and_makes_no_half_user() {
+    const page = await openAs("root", "#/quotas"),
+      isStored = async (prefix) =>
+        (await root("GET", "quotas")).quotas.some((x) => x.prefix === prefix);
+    await page.hit("New quota");
+    await page.enter("Name", "capped/");
+    await page.enter("Keys", "-1");
+    await page.hit("Save");
+    await page.see("Keys must be a whole number");
+    await page.enter("Keys", "4");
+    await page.enter("Name", "");
+    await page.hit("Save");
+    await inspectEveryLook(page, "quota-on-all-keys", "Limit all keys?");
+    await page.hit("Cancel");
+    assert.strictEqual(await isStored(""), false);
+    await page.enter("Name", "capped/");
+    await page.hit("Save");
+    await page.see("0 of 4");
+    await root("POST", "/v3/kv/put", { key: btoa("capped/a") });
+    await page.see("1 of 4");
+    await root("DELETE", "quotas/prefix/capped%2F");
+
+    await page.visit("#/access");
+    await page.hit("New user");
+    await page.enter("Name", "half");
+    await page.enter("Password", "ü".repeat(37));
+    await page.hit("Create");
+    await page.see("longer than 72 bytes");
+    assert.strictEqual((await root.send("GET", "users/half")).status, 404);
+    await close(page);
   },
 };

@@ -1,4 +1,4 @@
-"""Three members with authentication, an audit log, a seal key and DNS, for roles.js."""
+"""Three members with authentication, single sign-on, an audit log, a seal key and DNS."""
 import contextlib
 import os
 import pathlib
@@ -6,6 +6,7 @@ import tempfile
 
 from lib.cluster import Cluster
 from lib.fleet import Gates, vector
+from lib.issuer import Issuer
 from lib.node import confman_bin, free_port
 from lib.projects import add_user, enable_auth
 from lib.seal import make_key
@@ -28,14 +29,16 @@ def watching_gates(apps):
 @contextlib.contextmanager
 def three_members():
     """Yields what roles.js needs to know."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as folder, contextlib.closing(Issuer()) as issuer:
         apps = pathlib.Path(folder, "apps")
         args = (*ARGS, *watching_gates(apps))
         cluster = Cluster(3, args=(*args, "--seal-key-file", make_key(folder)))
         members, ports = list(cluster.members.values()), [free_port() for _ in range(3)]
+        issuer.claims = {"sub": "ann", "groups": ["sso-team"]}
         for member, port in zip(members, ports):
             member.args += ["--audit-log", os.path.join(member.folder, "audit"),
-                            "--listen-dns", "127.0.0.1:%d" % port]
+                            "--listen-dns", "127.0.0.1:%d" % port,
+                            "--oidc-issuer", issuer.url, "--oidc-client-id", "confman"]
         with cluster:
             root = enable_auth(members[0])
             root.put("roles/dns", dict(permissions=[

@@ -88,9 +88,9 @@ module.exports = {
     await page.getByText("No quotas yet").waitFor();
     await page.keyboard.press("n");
     const sheet = page.getByRole("dialog");
+    await sheet.getByLabel("Name").fill("confman/config/default/filled/");
     await sheet.getByRole("button", { name: "Save" }).click();
     await sheet.getByRole("alert").filter({ hasText: "a quota needs a limit" }).waitFor();
-    await sheet.getByLabel("Name").fill("confman/config/default/filled/");
     await sheet.getByLabel("Keys").fill("4");
     await sheet.getByLabel("Requests a second").fill("500");
     await accessible(page);
@@ -98,7 +98,6 @@ module.exports = {
     await page.getByText("0 of 4").waitFor();
     await put("filled/a", 1);
     await put("filled/b", 1);
-    await page.reload();
     await page.getByText("2 of 4").waitFor();
     await page.getByRole("button", { name: "Change the quota" }).click();
     await sheet.getByLabel("Keys").fill("2");

@@ -707,10 +707,8 @@ unsigned draft_allowed_verbs(const struct change_set *c, struct draft *d, const 
                              struct arena *arena)
 {
     struct draft_request cancels = { .verb = DRAFT_CANCEL };
-    struct change_set trial;
+    struct change_set trial = { .world = c->world, .draft = &cancels };
     change_set_init(&trial, arena);
-    trial.world = c->world;
-    trial.draft = &cancels;
     bool proposes = draft_check_permission_to_propose(c, SPAN_NONE) == ERR_OK;
     bool reviews = draft_authorize_reviewer(c, kv, arena) == ERR_OK;
     bool edits = draft_authorize_edit(c, kv, d, arena) == ERR_OK;
