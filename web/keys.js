@@ -18,7 +18,7 @@ import {
   phone,
   search,
 } from "./parts.js";
-import { may } from "./rights.js";
+import { may, mayPlainKeys } from "./rights.js";
 import { escapePath } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 import { previewOf, syntaxFaults, textOf, valueEditor } from "./value.js";
@@ -162,7 +162,7 @@ export function keys(view) {
       "Keys",
       summary,
       button("Refresh", () => read()),
-      addButton("New key", make),
+      mayPlainKeys("write") && addButton("New key", make),
     ),
     bar(search(view, "Key starts with")),
     list.node,
@@ -194,7 +194,7 @@ export function keys(view) {
           : empty(
               page.filtered ? "No plain keys that you can read" : "No plain keys yet",
               "Keys that etcd clients write appear here.",
-              addButton("Create a key", make, ""),
+              mayPlainKeys("write") && addButton("Create a key", make, ""),
             ),
       );
     } catch (e) {
@@ -220,7 +220,7 @@ export function keys(view) {
       });
   }
   const soon = debounced(PAUSE_MS, read);
-  view.keys.n = make;
+  if (mayPlainKeys("write")) view.keys.n = make;
   view.watch(["find"], () => (asked ? soon() : read()));
   view.watch(["key"], open);
 }

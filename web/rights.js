@@ -38,10 +38,10 @@ export const mayAllBelow = (right, prefix) =>
 
 export const mayAll = all;
 
-/** Whether the user can read any key outside those that confman keeps for itself. */
-export const mayReadPlainKeys = () =>
+/** Whether that holds for any key outside those that confman keeps for itself. */
+export const mayPlainKeys = (right) =>
   all() ||
-  ranges("read").some(([from, to]) => from < "confman/" || to === undefined || to > "confman0");
+  ranges(right).some(([from, to]) => from < "confman/" || to === undefined || to > "confman0");
 
 // The verbs of an environment (docs/operate/login.md), and which others lend each.
 const LENT = {

@@ -1,6 +1,6 @@
 // The table of views, in the order of the side bar.
 import { probe } from "./http.js";
-import { mayAll, mayBelow, mayReadPlainKeys } from "./rights.js";
+import { mayAll, mayBelow, mayPlainKeys } from "./rights.js";
 import { isInProject } from "./scope.js";
 import { projects } from "./projects.js";
 import { project } from "./project.js";
@@ -118,7 +118,13 @@ export const VIEWS = {
     used: isMeshUsed,
   },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
-  keys: { title: "Keys", group: "Operate", letter: "k", open: keys, may: mayReadPlainKeys },
+  keys: {
+    title: "Keys",
+    group: "Operate",
+    letter: "k",
+    open: keys,
+    may: () => mayPlainKeys("read"),
+  },
   sinks: {
     title: "Sinks",
     group: "Operate",

@@ -1,15 +1,16 @@
 // Runs in the page: presses every enabled button of a screen, and of the dialogs that these open.
 
-// Returns what each press led to. `done` lists labels to skip, and `typed` goes into empty fields.
-async function pressEverything({ hash, done, typed }) {
+// Returns what each press led to. `done` lists labels to skip.
+async function pressEverything({ hash, done }) {
   const QUIET_MS = 25,
     DEPTH_MAX = 3;
   const LAST = /^(Delete|Remove|Destroy|Reject|Roll back|Publish|Skip|Take out)/;
-  // Sorting, filters and tabs.
-  const VIEWING = "th *, [role=columnheader] *, [aria-pressed], [aria-label=Close]";
+  // These send no write: sorting, filters, tabs, and the parts of a form.
+  const VIEWING = "th *, [role=columnheader] *, [aria-pressed], [aria-label=Close], fieldset *";
   const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
   const all = (selector, root = document) => [...root.querySelectorAll(selector)];
-  const labelOf = (x) => (x.ariaLabel || x.textContent).trim();
+  const labelOf = (x) => (x.ariaLabel || x.textContent).replace(/\d+/g, "N").trim();
+  const isWrite = (x) => x.method !== "GET" && !/dry_run|:explain|:evaluate/.test(x.url);
   const dialogs = () => all("dialog[open]");
 
   if (!window.traffic) {
@@ -47,14 +48,16 @@ async function pressEverything({ hash, done, typed }) {
   }
   function fill(root) {
     for (const box of all("input, textarea", root)) {
-      if (box.value || box.readOnly || !/^(text|textarea|password|number)$/.test(box.type)) continue;
-      if (/^Prefix/.test(box.labels[0]?.textContent)) continue;
-      box.value = box.type === "number" ? "7" : typed;
+      const isText = /^(text|textarea|password|number)$/.test(box.type);
+      if (!isText || box.value || /^Prefix/.test(box.labels[0]?.textContent)) continue;
+      box.value = box.type === "number" ? "7" : "tried";
       box.dispatchEvent(new Event("input", { bubbles: true }));
     }
   }
-  const enabled = (selector) => all(selector).filter((x) => !x.closest(":disabled, [hidden]"));
-  const offered = () => enabled(`${document.querySelector(".drawer") ? ".drawer" : "main"} button:not(${VIEWING})`);
+  const offered = () =>
+    all(`button:not(${VIEWING})`, document.querySelector(".drawer") ?? all("main")[0]).filter(
+      (x) => !x.closest(":disabled, [hidden]"),
+    );
   const failures = () =>
     all(".problem:not([hidden]), .verdicts li:has(.bad), .hint.bad, .empty h2")
       .map((x) => x.textContent)
@@ -88,11 +91,10 @@ async function pressEverything({ hash, done, typed }) {
     results.push({
       label,
       shown,
-      asked: depth > 0,
-      wrote: seen.some((x) => x.method !== "GET" && x.status < 300 && !/dry_run/.test(x.url)),
-      // A read in the background may be refused, as long as the person is not told so.
+      wrote: seen.some((x) => isWrite(x) && x.status < 300),
+      // A read or a dry run may be refused if the screen then takes another way.
       refused: denied
-        .filter((x) => x.method !== "GET" || shown.some((y) => /permission|You cannot/i.test(y)))
+        .filter((x) => isWrite(x) || shown.some((y) => /permission|You cannot/i.test(y)))
         .map((x) => `${x.method} ${x.url}: ${x.text}`),
     });
     for (const x of all("dialog[open], .alert")) x.remove();

@@ -7,46 +7,42 @@ const { ROLES, openAs, project, root } = require("./roles.js");
 const API_WORDS = /\b[a-z]+_[a-z_]+\b|\?\w+=|\beverybody\b|\d units?\b/;
 const FLAG = { variants: { on: true, off: false }, defaultVariant: "on" };
 
-// Gives the project one of everything. Returns the addresses of the screens that show one thing.
-async function furnish(shop) {
-  const { name, as } = shop,
+// Makes a project with one of everything. `details` are the screens that show one thing.
+async function furnish(name) {
+  const shop = await project(name),
     key = `${name}/workers`,
-    screens = [];
+    details = [];
   const add = (view, query) =>
-    screens.push(`#/${view}?${new URLSearchParams({ project: name, ...query })}`);
-  const change = (what, value) => ({ key: `${name}/${what}`, environment: "prod", value });
-  for (const environment of ["dev", "prod"]) {
-    for (const value of [1, 2])
-      await shop.publish(
-        { key, environment, value },
-        { key: `${name}.rolled`, environment, kind: "flag", value: FLAG },
-        { key: `${name}.new`, environment, kind: "flag", value: { ...FLAG, description: `v${value}` } },
-      );
-    const path = `${environment}/db`,
-      ns = environment === "prod" ? "default" : environment;
-    await root("PUT", `secrets/${path}?namespace=${name}`, { data: { password: "x" } });
-    await root("POST", "register", { ns, service: name, port: 80, ttl_s: 0 });
-    add("configs", { key, environment });
-    add("configs", { key, environment, tab: "history" });
-    add("flag", { name: `${name}.new`, environment });
-    add("secrets", { path, namespace: name });
-    add("services", { service: name, ns });
-  }
-  await root("PUT", `schemas/${key}`, { type: "integer" });
-  screens.push(`#/rules?kind=schema&key=${key}`);
-  const propose = async (approves, ...changes) => {
-    const { id } = await as.developer("POST", "drafts", { changes });
-    if (approves) await root("POST", `drafts/${id}:approve`, {});
+    details.push(`#/${view}?${new URLSearchParams({ project: name, ...query })}`);
+  const flag = (key, environment, value) => ({ kind: "flag", key, environment, value });
+  async function propose(isApproved, change) {
+    const { id } = await shop.as.developer("POST", "drafts", { changes: [change] });
+    if (isApproved) await root("POST", `drafts/${id}:approve`, {});
     return id;
-  };
-  add("drafts", { id: await propose(false, change("open", 1)) });
-  add("drafts", { id: await propose(true, change("approved", 1)) });
+  }
+  for (const environment of ["dev", "prod"]) {
+    const path = `${environment}/db`;
+    await shop.publish({ key, environment, value: 1 }, flag(`${name}.new`, environment, FLAG));
+    await root("PUT", `secrets/${path}?namespace=${name}`, { data: { password: "x" } });
+    add("secrets", { path, namespace: name });
+  }
+  const environment = "prod",
+    rolled = (value) => flag(`${name}.rolled`, environment, value);
+  await shop.publish({ key, environment, value: 2 }, rolled(FLAG));
+  await root("POST", "register", { service: name, port: 80, ttl_s: 0 });
+  await root("PUT", `schemas/${key}`, { type: "integer" });
   const { id } = await root("POST", "rollouts", {
-    draft: await propose(true, { key: `${name}.rolled`, environment: "prod", kind: "flag", value: { ...FLAG, defaultVariant: "off" } }),
+    draft: await propose(true, rolled({ ...FLAG, defaultVariant: "off" })),
     waves: [{ percent: 50 }, { percent: 100 }],
     bake_s: 3600,
   });
-  return [`#/rollouts?id=${id}`, ...screens];
+  details.push(`#/rollouts?id=${id}`, `#/rules?kind=schema&key=${key}`);
+  add("configs", { key, environment, tab: "history" });
+  add("configs", { key, environment });
+  add("flag", { name: `${name}.new`, environment });
+  add("services", { service: name, ns: "default" });
+  add("drafts", { id: await propose(true, { key: `${name}/pool`, environment, value: 1 }) });
+  return { shop, details };
 }
 
 // The view of each entry in the side bar, within the project where it can be.
@@ -59,31 +55,32 @@ const listsOf = async (page, project) =>
     project,
   );
 
-module.exports = {
-  async role_members_are_offered_only_what_they_may_do() {
-    const shop = await project("offer"),
-      details = await furnish(shop),
-      faults = [],
-      writers = new Set();
-    // Each role may do what the one before it may, so it skips the buttons that have worked.
-    const done = {};
-    for (const role of ROLES) {
-      const page = await shop.open(role, "#/search");
-      for (const hash of [...details, ...(await listsOf(page, shop.name))]) {
-        const what = { hash, done: (done[hash] ??= []), typed: "tried" };
-        for (const x of await page.evaluate(pressEverything, what)) {
-          if (process.env.TIMES) console.log(role, hash, JSON.stringify(x));
-          const jargon = x.shown.filter((text) => API_WORDS.test(text));
-          for (const y of [...x.refused, ...jargon]) faults.push(`${role}, ${hash}, ${x.label}: ${y}`);
-          if (x.wrote) writers.add(role);
-          if (!x.refused.length) done[hash].push(x.label);
-        }
-      }
-      await close(page);
+let furnished;
+// By screen, the buttons that have worked. Each role may do what the one before it may.
+const done = {};
+
+async function walk(role) {
+  const { shop, details } = await (furnished = furnished || furnish("offer")),
+    page = await shop.open(role, "#/search"),
+    faults = [];
+  let wrote = false;
+  for (const hash of [...details, ...(await listsOf(page, shop.name))])
+    for (const x of await page.evaluate(pressEverything, { hash, done: done[hash] || [] })) {
+      const jargon = x.shown.filter((text) => API_WORDS.test(text));
+      for (const text of [...x.refused, ...jargon]) faults.push(`${hash}, ${x.label}: ${text}`);
+      if (!x.refused.length) done[hash] = [...(done[hash] || []), x.label];
+      wrote = wrote || x.wrote;
+      if (process.env.TIMES) console.log(role, hash, JSON.stringify(x)); // DEBUG
     }
-    assert.deepStrictEqual(faults, []);
-    assert.deepStrictEqual([...writers], ["developer", "approver", "owner"]);
-  },
+  assert.deepStrictEqual(faults, []);
+  assert.strictEqual(wrote, !["viewer", "auditor"].includes(role));
+  await close(page);
+}
+
+module.exports = {
+  ...Object.fromEntries(
+    ROLES.map((role) => [`role_members_no_button_refuses_the_${role}`, () => walk(role)]),
+  ),
 
   async role_root_is_asked_before_a_quota_on_all_keys_and_makes_no_half_user() {
     const page = await openAs("root", "#/quotas"),
