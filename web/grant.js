@@ -49,7 +49,7 @@ export const createUser = async (name, password, nameField, created) => {
   if (!name) nameField.refuse("A user needs a name.");
   // The user is created by one request and gets the password by a second, which must not fail.
   if (new Blob([password]).size > PASSWORD_BYTES_MAX)
-    throw new Error(`The password is longer than ${PASSWORD_BYTES_MAX} bytes. Choose a shorter one.`);
+    throw new Error(`The password is longer than ${PASSWORD_BYTES_MAX} bytes. Shorten it.`);
   if (!(await find(userPath(name)))) await update(userPath(name), { create: true });
   else if (!created.has(userPath(name))) nameField.refuse(`${name} exists already.`);
   created.add(userPath(name));

@@ -10,7 +10,8 @@ NUMBERS = itertools.count()
 @confman_only
 class May(ProjectTest):
     def propose(self, change):
-        return "drafts/%d" % self.shop.rest["developer"].post("drafts", dict(changes=[change]))["id"]
+        draft = self.shop.rest["developer"].post("drafts", dict(changes=[change]))
+        return "drafts/%d" % draft["id"]
 
     def check(self, role, path, verb, method, suffix, body=None):
         rest = self.shop.rest[role]
@@ -34,7 +35,8 @@ class May(ProjectTest):
     def test_an_author_cannot_delete_what_another_has_commented(self) -> None:
         path = self.propose(dict(key="shop/commented", environment="prod", value=1))
         self.shop.rest["approver"].post(path + ":comment", dict(text="why?"))
-        self.assertEqual(self.shop.rest["developer"].get(path)["may"], ["edit", "comment", "reject"])
+        draft = self.shop.rest["developer"].get(path)
+        self.assertEqual(draft["may"], ["edit", "comment", "reject"])
 
     def test_rollouts(self) -> None:
         for role in MEMBERS:

@@ -107,7 +107,7 @@ module.exports = {
     );
     const publish = (value) => shop.publish({ key: "sunk/limit", environment: "prod", value });
     await publish(1);
-    const words = `sink run hook --to http://127.0.0.1:${port} --set prefix=sunk/ --set flags=false`;
+    const words = `sink run hook --to http://127.0.0.1:${port} --set prefix=sunk/`;
     const sink = run(binary, [...words.split(" "), "--set", `secret_file=${secret}`], {
       CONFMAN_ENDPOINT: members[1].url,
       CONFMAN_TOKEN: root.token,
@@ -148,7 +148,7 @@ module.exports = {
     });
     assert.deepStrictEqual(await once(caller.lines, "line"), ["the instance"]);
 
-    const page = await shop.open(process.env.WHO || "viewer", "#/mesh"),
+    const page = await shop.open("viewer", "#/mesh"),
       boxes = () => page.locator(".mesh-graph text").allTextContents();
     await becomes(async () => (await boxes()).sort(), ["meshed", "till"]);
     await page.getByRole("row", { name: "till meshed" }).waitFor();
