@@ -70,7 +70,6 @@ async function walk(role) {
       for (const text of [...x.refused, ...jargon]) faults.push(`${hash}, ${x.label}: ${text}`);
       if (!x.refused.length) done[hash] = [...(done[hash] || []), x.label];
       wrote = wrote || x.wrote;
-      if (process.env.TIMES) console.log(role, hash, JSON.stringify(x)); // DEBUG
     }
   assert.deepStrictEqual(faults, []);
   assert.strictEqual(wrote, !["viewer", "auditor"].includes(role));
