@@ -319,6 +319,7 @@ void draft_load_events(const struct kv *kv, struct draft *d, struct arena *arena
     enum err e = kv_range(kv, &r, arena, &found);
     CHECK(e == ERR_OK);
     d->events = ARENA_ARRAY(arena, struct draft_event, found.n);
+    d->n_events = 0;
     for (size_t i = 0; i < found.n; i++) {
         const struct jdoc *o = parse_object(found.items[i], arena);
         if (!o)
