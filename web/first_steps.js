@@ -229,9 +229,8 @@ export function firstSteps(view) {
             h(
               "p",
               { role: "status" },
-              client
-                ? `${client} has the current value of ${config} in ${environment}.`
-                : `No running application has the current value of ${config} in ${environment}.`,
+              client ? `The program “${client}”` : "No running application",
+              ` has the current value of ${config} in ${environment}.`,
             ),
             program({ ...connection, project: project.name, environment, config, flag }),
           ],

@@ -139,9 +139,9 @@ func main() {
       run: "go mod tidy && go run .",
     },
     Java: {
-      install: `mvn -q -f ../confman/sdk/java/client -DskipTests package \\
-  dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/lib"
-cp ../confman/build/sdk/java/confman-client/*.jar lib`,
+      install: `mvn -q -f ../confman/sdk/java/client -DskipTests -Dconfman.output="$PWD/build" \\
+  package dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$PWD/lib"
+cp build/confman-client/*.jar lib`,
       file: "App.java",
       code: `import io.confman.Confman;
 import java.util.Map;

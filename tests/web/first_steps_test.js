@@ -105,7 +105,7 @@ async function follow(page, folder, password) {
   await paste(page, folder, "Node", (prints) => prints("config: pea soup\nflag: false\n"));
   await paste(page, folder, "Python", async (prints) => {
     await prints("config: pea soup\nflag: False\n");
-    await inspectEveryLook(page, "first-steps", /^app\S* has the current value/);
+    await inspectEveryLook(page, "first-steps", /^The program “app\S*” has the current value/);
   });
 
   await page.goto(page.url().split("#")[0]);
