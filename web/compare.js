@@ -2,7 +2,7 @@
 // reports what it did not cover.
 import { h, button, count, icon, plural } from "./dom.js";
 import { openDrafts } from "./drafts.js";
-import { environmentPicker, readable, shownEnvironments } from "./environments.js";
+import { environmentPicker, isLive, readable, shownEnvironments } from "./environments.js";
 import { List } from "./list.js";
 import {
   banner,
@@ -98,12 +98,27 @@ export class Comparison {
     });
   }
   /**
-   * Returns the first of these environments that is a column. A project's own ones are preferred.
+   * Returns the one of these environments on which a dialog opens: the one that the user has
+   * opened, or the only column. Otherwise it avoids production, and prefers a
+   * project's columns.
    * @param {string[]} names
    */
   firstShown(names) {
-    const shown = names.filter((x) => this.shown.includes(x));
-    return shown.find((x) => this.view.project?.environments.includes(x)) || shown[0] || names[0];
+    const { project } = this.view,
+      inView = this.shown.length > 1 ? this.view.get("environment") : this.shown[0];
+    if (names.includes(inView)) return inView;
+    const safe = names.filter((x) => !isLive(project, x)),
+      choices = safe.length ? safe : names,
+      shown = choices.filter((x) => this.shown.includes(x));
+    return shown.find((x) => project?.environments.includes(x)) || shown[0] || choices[0];
+  }
+  /** Returns the two environments on which a promotion opens: the one in view, and the next. */
+  promotion() {
+    const names = this.shown.length > 1 ? this.shown : this.names,
+      stages = names.filter((x) => x !== "default"),
+      from = this.firstShown(stages.length > 1 ? stages : names),
+      at = Math.min(names.indexOf(from), names.length - 2);
+    return names.slice(at, at + 2);
   }
 
   find() {
@@ -230,10 +245,11 @@ export class Comparison {
     const loading = sources.some((x) => x.loading);
     /** @type {string[]} */
     const all = loading ? [] : store.keys(searched);
+    const words = find.split(" ");
     const found = all.filter(
       (key) =>
         !find ||
-        key.toLowerCase().includes(find) ||
+        words.every((x) => key.toLowerCase().includes(x)) ||
         searched.some((x) => contains(store.at(key, x))),
     );
     const horizon = store.horizon(sources, prefix),

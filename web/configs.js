@@ -1,17 +1,41 @@
 // Configs: a tree of prefixes, and a grid with a column for each environment.
 import { Comparison, tally } from "./compare.js";
 import { configDrawer, createConfig } from "./config_editor.js";
-import { h, button, complain, count, icon, menu, plural } from "./dom.js";
+import {
+  h,
+  button,
+  complain,
+  count,
+  dialog,
+  field,
+  icon,
+  menu,
+  orStay,
+  plural,
+  refill,
+} from "./dom.js";
 import { currentEnvironment, environments, manageEntry } from "./environments.js";
 import { marked, wrapped } from "./list.js";
-import { addButton, cut, empty, head, hint, phone, rowButton, toggle, update } from "./parts.js";
+import {
+  addButton,
+  cut,
+  empty,
+  head,
+  hint,
+  phone,
+  rowButton,
+  select,
+  toggle,
+  update,
+} from "./parts.js";
 import { promote } from "./promote.js";
 import { isProduction, publishNow, review } from "./publish.js";
 import { canConfig, canConfigs } from "./rights.js";
 import { rollback } from "./rollback.js";
 import { labelOf, prefixesOf, shortEnvironment, titleIn } from "./scope.js";
 import { downloadDocument, exportFile, importFile } from "./transfer.js";
-import { previewOf } from "./value.js";
+import { TYPES, previewOf, syntaxFaults, textOf, valueEditor, valueOf } from "./value.js";
+import { address } from "./view.js";
 
 const FOLDERS_MAX = 200; // shown below one prefix
 
@@ -57,6 +81,33 @@ const folderButton = (view, prefix, text, n, sign) =>
     "aria-current": prefix === view.get("prefix") && "true",
   });
 
+/**
+ * Asks for one value for several configs, and reviews that as one change.
+ * @param {import("./publish.js").Item[]} items what the user saw when they chose the action
+ * @param {string} usual the type that is chosen at first
+ */
+function setValue(items, usual) {
+  const seen = items.map((x) => x.from ?? x.inherited).filter(Boolean),
+    texts = new Set(seen.map(textOf));
+  let editor = valueEditor(usual, texts.size === 1 ? [...texts][0] : "", () => {});
+  const place = h("div", {}, editor.node),
+    type = select("", TYPES, usual, (to) =>
+      refill(place, (editor = valueEditor(to, editor.text(), () => {})).node),
+    );
+  return dialog({
+    title: `Set ${plural(items.length, "config")} in ${shortEnvironment(items[0].environment)}`,
+    action: "Review",
+    body: [place, field("Type", type)],
+    submit() {
+      const faults = syntaxFaults(type.value, editor.text());
+      editor.faults(faults);
+      if (faults.length) return orStay(null);
+      const to = valueOf(type.value, editor.text());
+      return orStay(review({ items: items.map((x) => ({ ...x, to })) }));
+    },
+  });
+}
+
 /** @param {import("./view.js").View} view */
 export async function configs(view) {
   const known = await environments(view.get("environment"));
@@ -94,11 +145,7 @@ export async function configs(view) {
           button("Import a file…", bring),
         ],
       ),
-    unfound: (key) =>
-      button(
-        "Look for a deleted config",
-        () => (location.hash = `#/timeline?find=${encodeURIComponent(key)}`),
-      ),
+    unfound: () => button("Look for a deleted config", findDeleted),
     drawn(keys, isPartial) {
       const inside = keys.filter((key) => key.startsWith(root)),
         all = folders(view, inside, root, isPartial);
@@ -148,28 +195,43 @@ export async function configs(view) {
     ];
   }
   const create = () => createConfig(view, store, writable, grid.firstShown(writable));
-  const bring = () => importFile("config", writable, current(), prefix());
-  const back = () => rollback("config", writable, current(), prefix(), view.project);
-  const writes = writable.length > 0;
-  // Only an environment's own values can be deleted there.
-  function deleters(keys) {
-    const entries = grid.shown.map((x) => {
-      const own = keys.filter((key) => store.own(key, x) && canConfig("propose", x, key));
-      const remove = async () =>
-        (await review({ items: own.map((key) => store.item(key, x, null)), verb: "Delete" })) &&
-        list.select();
-      return own.length > 0 && [`${plural(own.length, "config")} in ${x}…`, remove];
-    });
-    return entries.some(Boolean) && menu("Delete", entries);
+  const bring = () => importFile("config", writable, grid.firstShown(writable), prefix());
+  const back = () =>
+    rollback("config", writable, grid.firstShown(writable), prefix(), view.project);
+  // The grid shows names without the prefix, and the timeline needs their start.
+  function findDeleted() {
+    const text = view.get("find").trim(),
+      isFull = text.startsWith(prefix().split("/")[0] + "/"),
+      find = isFull ? text : prefix() + text;
+    location.hash = address("timeline", { find, project: view.project?.name });
   }
+  const writes = writable.length > 0;
+  // Returns a menu with an entry for each environment in which some of the keys pass the test.
+  function bulk(label, keys, test, act) {
+    const entries = grid.shown.map((x) => {
+      const some = keys.filter((key) => test(key, x) && canConfig("propose", x, key));
+      const run = async () =>
+        (await act(some.map((key) => store.item(key, x, null)))) && list.select();
+      const text = `${plural(some.length, "config")} in ${shortEnvironment(x)}…`;
+      return some.length > 0 && [text, run];
+    });
+    return entries.some(Boolean) && menu(label, entries);
+  }
+  function set(items) {
+    const [{ key, environment }] = items;
+    return setValue(items, store.at(key, grid.environmentFor(key, environment)).type);
+  }
+  const remove = (items) => review({ items, verb: "Delete" });
   const promotes = writes && names.length > 1;
   const forward = async (configs) =>
-    (await promote({ view, names, shown: grid.shown, configs })) && list.select();
+    (await promote({ view, names, shown: grid.promotion(), configs })) && list.select();
   if (writes)
     list.selectable((keys) => [
       promotes &&
         button("Promote…", () => forward(keys), { "aria-label": "Promote selected…" }),
-      deleters(keys),
+      bulk("Set value", keys, () => true, set),
+      // Only an environment's own values can be deleted there.
+      bulk("Delete", keys, (key, x) => store.own(key, x), remove),
     ]);
   list.grid.classList.toggle("ruled", !phone.matches);
   list.node.classList.add("tall");
@@ -181,8 +243,8 @@ export async function configs(view) {
         writes && phone.matches && ["Roll back…", back],
         promotes && phone.matches && ["Promote…", () => forward()],
         writes && ["Import…", bring],
-        ["Export…", () => exportFile(names, current(), prefix())],
-        ["Download document…", () => downloadDocument(names, current(), prefix())],
+        ["Export…", () => exportFile(names, grid.firstShown(names), prefix())],
+        ["Download document…", () => downloadDocument(names, grid.firstShown(names), prefix())],
         manageEntry(),
       ]),
       writes && [

@@ -1,4 +1,5 @@
 // The difference of two texts, line by line; of JSON by its values, whatever the order of members.
+import { visible } from "./bytes.js";
 import { h } from "./dom.js";
 import { describeCondition, flagInWords, isFlag } from "./flag_model.js";
 import { exact } from "./http.js";
@@ -125,7 +126,7 @@ export function valueDiff(before, after, flag, segment = false) {
   const sides = [before, after].map((v) => (v?.value === undefined ? null : v));
   if (sides.every((v) => v?.type) && before.type !== after.type && textOf(before) === textOf(after))
     return h("p", { class: "hint" }, `Only the type differs: ${before.type} → ${after.type}.`);
-  const plain = diffView(...sides.map((v) => v && textOf(v)), {
+  const plain = diffView(...sides.map((v) => v && visible(textOf(v))), {
     json: sides.every((v) => !v || v.type === "json"),
   });
   const words =

@@ -15,6 +15,13 @@ const COLUMNS = 4,
 const stage = (name) => (name === DEFAULT ? 0 : isProduction(name) ? 2 : 1);
 
 /**
+ * Whether the environment is named like production, or the project reviews its changes.
+ * @type {(project: import("./scope.js").Project | null, name: string) => boolean}
+ */
+export const isLive = (project, name) =>
+  isProduction(name) || Boolean(project?.reviewed.includes(name));
+
+/**
  * Parents first and production last.
  * @param {string} [linked] is included even if the server does not list it, so that a link never
  *   opens another environment

@@ -365,7 +365,7 @@ export async function flags(view) {
         : h("span", { class: "hint" }, last ? `Last used ${ago(last)} ago` : "None yet");
   }
   const make = () => create(project, store, writable, grid.firstShown(writable)),
-    bring = () => importFile("flag", writable, current());
+    bring = () => importFile("flag", writable, grid.firstShown(writable));
   // Returns a menu with an entry for each environment in which some of the flags pass the test.
   function bulk(label, chosen, test, act) {
     const entries = grid.shown.map((x) => {
@@ -404,7 +404,9 @@ export async function flags(view) {
   if (writes)
     list.selectable((chosen) => [
       names.length > 1 &&
-        button("Promote…", () => promote({ view, names, shown: grid.shown, flags: chosen })),
+        button("Promote…", () =>
+          promote({ view, names, shown: grid.promotion(), flags: chosen }),
+        ),
       ...[false, true].map((on) => switcher(chosen, on)),
       bulk("Delete", chosen, (name, x) => store.own(name, x), remove),
       names.length > 1 &&
@@ -419,9 +421,12 @@ export async function flags(view) {
       titleIn(view, "Flags"),
       "",
       menu("More", [
-        ["Segments…", () => manageSegments(project, names, current())],
+        ["Segments…", () => manageSegments(project, names, grid.firstShown(names))],
         writes && ["Import…", bring],
-        writes && ["Roll back…", () => rollback("flag", writable, current(), prefix, project)],
+        writes && [
+          "Roll back…",
+          () => rollback("flag", writable, grid.firstShown(writable), prefix, project),
+        ],
         manageEntry(),
       ]),
       writes && addButton("New flag", make),

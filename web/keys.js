@@ -1,5 +1,17 @@
 // The view of plain keys, as etcd clients see them.
-import { h, button, complain, debounced, dialog, field, note, plural, since } from "./dom.js";
+import { bytesOfEscaped, escaped, escapedBase64, hasControls, utf8, visible } from "./bytes.js";
+import {
+  h,
+  button,
+  clock,
+  complain,
+  debounced,
+  dialog,
+  field,
+  note,
+  plural,
+  since,
+} from "./dom.js";
 import { difference } from "./history.js";
 import { call, get, queryOf } from "./http.js";
 import { List, marked, wrapped } from "./list.js";
@@ -7,6 +19,7 @@ import { drawMerged, mergingRule } from "./merged.js";
 import {
   addButton,
   bar,
+  checkbox,
   cut,
   empty,
   facts,
@@ -19,93 +32,185 @@ import {
   search,
 } from "./parts.js";
 import { may, mayPlainKeys } from "./rights.js";
-import { escapePath } from "./store.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
-import { previewOf, syntaxFaults, textOf, valueEditor } from "./value.js";
+import { previewOf, textOf, valueEditor } from "./value.js";
 
 const PAGE = 500,
+  CHANGES_MAX = 128, // of one request
   PAUSE_MS = 250;
+const BINARY = "Binary: \\xNN stands for one byte";
 
-/** @type {(key: string) => string} */
-const pathOf = (key) => `/v1/keys/${escapePath(key)}`;
+/**
+ * Lists keys. Their names and the prefix are escaped, as in bytes.js.
+ * @param {string} prefix @param {object} query
+ */
+async function listKeys(prefix, query) {
+  const encoded = bytesOfEscaped(prefix).replace(
+    /[^\w/]/g,
+    (c) => `%${c.charCodeAt(0).toString(16).padStart(2, "0")}`,
+  );
+  const page = await get(`/v1/keys?prefix=${encoded}&${queryOf(query)}`);
+  for (const x of page.items) x.key = x.key_base64 ? escapedBase64(x.key_base64) : escaped(x.key);
+  return page;
+}
 /** @type {(key: string) => Promise<any>} */
 const readKey = async (key) => {
-  const [first] = (await get(`/v1/keys?${queryOf({ prefix: key, limit: 1 })}`)).items;
-  return first && first.key === key ? first : null;
+  const [first] = (await listKeys(key, { limit: 1 })).items;
+  return first && bytesOfEscaped(first.key) === bytesOfEscaped(key) ? first : null;
 };
 
-/** @param {string} prefix */
+/** @typedef {{text: string, binary: boolean}} Content a value; `text` is escaped if it is binary */
+
+/** @type {(item: any) => Content} */
+const contentOf = (item) =>
+  item.type === "bytes"
+    ? { text: escapedBase64(item.value), binary: true }
+    : { text: visible(textOf(item)), binary: hasControls(textOf(item)) };
+/** @type {(item: any) => string} */
+const preview = (item) =>
+  item.type === "bytes" ? escapedBase64(previewOf(item)) : previewOf(item);
+/** @type {(content: Content) => string} */
+const bytesOf = ({ text, binary }) => (binary ? bytesOfEscaped(text) : utf8(text));
+
+/**
+ * A change that fails unless the key is still as it was seen; null if it did not exist.
+ * @type {(key: string, seen: any, content: Content | null) => object}
+ */
+const changeOf = (key, seen, content) => ({
+  key_base64: btoa(bytesOfEscaped(key)),
+  if_version: seen?.version ?? 0,
+  if_updated_at: seen?.updated_at,
+  ...(content ? { value_base64: btoa(bytesOf(content)), lease: seen?.lease } : { op: "delete" }),
+});
+/** @type {(changes: object[]) => Promise<any>} */
+const write = (changes) => call("POST", "/v1/keys", { changes });
+
+/** @param {Content} content @param {(() => any) | null} edited */
+function contentEditor({ text, binary }, edited) {
+  const editor = valueEditor("string", text, edited);
+  const mode = edited
+    ? checkbox(BINARY, binary, (on) => ((binary = on), edited()))
+    : binary && hint(BINARY);
+  return { node: [editor.node, mode], content: () => ({ text: editor.text(), binary }) };
+}
+
+/**
+ * Resolves with the key's name, unless it is cancelled.
+ * @param {string} prefix
+ */
 function create(prefix) {
   const key = input(prefix),
-    keyField = field("Key", key),
-    editor = valueEditor("string", "", () => {});
+    keyField = field("Key", key, "\\xNN stands for one byte, such as \\x0a for a newline."),
+    editor = contentEditor({ text: "", binary: false }, () => {});
   return dialog({
     title: "New key",
     action: "Create",
     body: [keyField, editor.node],
-    submit: () =>
-      call("PUT", pathOf(key.value || keyField.refuse("Enter a key.")), editor.text(), {
-        "if-none-match": "*",
-      }).catch((e) =>
+    async submit() {
+      if (!key.value) keyField.refuse("Enter a key.");
+      await write([changeOf(key.value, null, editor.content())]).catch((e) =>
         keyField.refuse(e.status === 412 ? `${key.value} exists already.` : e.message),
-      ),
+      );
+      return (await readKey(key.value).catch(() => null))?.key ?? key.value;
+    },
   });
 }
 
+/**
+ * Deletes all of these keys, or none if one of them has changed.
+ * @param {any[]} items
+ */
+async function remove(items) {
+  const what = items.length > 1 ? plural(items.length, "key") : items[0].key;
+  async function refused(/** @type {any} */ e) {
+    if (e.status !== 412) throw e;
+    const now = await Promise.all(items.map((x) => readKey(x.key)));
+    const faults = items.flatMap(({ key, revision }, i) =>
+      !now[i]
+        ? `${key} is gone already.`
+        : now[i].revision === revision
+          ? []
+          : `${now[i].updated_by} wrote ${key} at ${clock(now[i].updated_at, true)}.`,
+    );
+    const text = "Nothing was deleted, because a key has changed since you saw it.";
+    throw Object.assign(new Error(text), { faults });
+  }
+  const done = await dialog({
+    title: `Delete ${what}?`,
+    action: "Delete",
+    danger: true,
+    body: [
+      h("p", {}, "Plain keys cannot be rolled back."),
+      items.length > 1 &&
+        h(
+          "ul",
+          { class: "card rows" },
+          items.map((x) => h("li", {}, wrapped(x.key), x.lease && hint("has a lease"))),
+        ),
+    ],
+    submit: () => write(items.map((x) => changeOf(x.key, x, null))).catch(refused),
+  });
+  if (!done) return false;
+  for (const { key } of items) keepUnsaved(["key", key], null);
+  note(`${what} ${items.length > 1 ? "are" : "is"} deleted.`);
+  return true;
+}
+
+/**
+ * What has happened to a key since the edit began, if anything.
+ * @type {(base: {revision: number, lease?: string}, now: any) => string[]}
+ */
+const surprises = (base, now) =>
+  [
+    now?.revision !== base.revision &&
+      (now ? "It has changed since you opened it." : "It has been deleted since you opened it."),
+    base.lease && !now?.lease && "It has no lease any more. If you save it, it never expires.",
+    now?.lease && now.lease !== base.lease && "It has another lease, and will expire with that.",
+  ].flatMap((x) => x || []);
+
 /** @param {import("./view.js").View} view @param {any} item @param {() => any} changed */
 function drawKey(view, item, changed) {
-  const { key, type } = item,
+  const { key } = item,
     id = ["key", key],
     writes = may("write", key),
+    stored = contentOf(item),
     close = () => view.set({ key: "" });
-  const revision = unsaved(id)?.revision ?? item.revision; // that the edit is based on
+  const { revision, lease } = unsaved(id) ?? item; // that the edit is based on
   const edited = () => {
-    keepUnsaved(id, editor.text() !== textOf(item) && { text: editor.text(), revision });
+    const content = editor.content();
+    keepUnsaved(id, bytesOf(content) !== bytesOf(stored) && { ...content, revision, lease });
     go.disabled = discarder.hidden = !unsaved(id);
   };
-  const editor = valueEditor(
-    "string",
-    unsaved(id) ? unsaved(id).text : textOf(item),
-    writes ? edited : null,
-  );
+  const editor = contentEditor(unsaved(id) ?? stored, writes ? edited : null);
   const discard = () => (keepUnsaved(id, null), changed());
   async function save() {
-    const text = editor.text(),
-      faults = type === "bytes" ? syntaxFaults(type, text) : [];
-    editor.faults(faults);
-    if (faults.length || go.disabled) return;
-    const now = await readKey(key),
-      body = type === "bytes" ? Uint8Array.from(atob(text), (c) => c.charCodeAt(0)) : text;
+    if (go.disabled) return;
+    const content = editor.content(),
+      now = await readKey(key),
+      before = now && contentOf(now);
+    /** @type {(x: Content) => any} */
+    const side = (x) => ({
+      type: "string",
+      value: !x.binary && (content.binary || before?.binary) ? escaped(x.text) : x.text,
+    });
+    const outdated = "It has changed since this review opened. Cancel it and review again.";
     const done = await dialog({
       title: `Save ${key}?`,
       action: "Save",
       sheet: true,
       body: [
-        (!now || now.revision !== revision) &&
-          h("p", { class: "problem" }, "It has changed since you opened it."),
-        difference(now, { type, value: text }),
+        surprises({ revision, lease }, now).map((x) => h("p", { class: "problem" }, x)),
+        difference(before && side(before), side(content)),
         hint("Clients that watch it get the value at once."),
       ],
       submit: () =>
-        call(
-          "PUT",
-          `${pathOf(key)}?${queryOf({ lease: now ? now.lease : "" })}`,
-          body,
-          now ? { "if-match": `"${now.version}"` } : { "if-none-match": "*" },
+        write([changeOf(key, now, content)]).catch((e) =>
+          Promise.reject(e.status === 412 ? new Error(outdated) : e),
         ),
     });
     if (done) (note(`${key} is saved.`), discard());
   }
-  async function remove() {
-    const done = await dialog({
-      title: `Delete ${key}?`,
-      action: "Delete",
-      danger: true,
-      body: h("p", {}, "Plain keys cannot be rolled back."),
-      submit: () => call("DELETE", pathOf(key), undefined, { "if-match": `"${item.version}"` }),
-    });
-    if (done) (note(`${key} is deleted.`), close(), discard());
-  }
+  const removeThis = async () => ((await remove([item])) && close(), changed());
   view.keys["Ctrl+s"] = () => save().catch(complain);
   const go = button("Review", view.keys["Ctrl+s"], { class: "primary" }),
     discarder = button("Discard", discard, { class: "quiet" });
@@ -113,7 +218,7 @@ function drawKey(view, item, changed) {
   view.drawer({
     title: key,
     close,
-    summary: `version ${item.version}${type === "bytes" ? ", binary, shown as base64" : ""}`,
+    summary: `version ${item.version}, ${plural(bytesOf(stored).length, "byte")}`,
     body: [
       editor.node,
       facts([
@@ -122,7 +227,7 @@ function drawKey(view, item, changed) {
         item.lease && ["Lease", item.lease],
       ]),
     ],
-    footer: writes && [button("Delete…", remove, { class: "quiet" }), discarder, go],
+    footer: writes && [button("Delete…", removeThis, { class: "quiet" }), discarder, go],
   });
 }
 
@@ -140,8 +245,7 @@ export function keys(view) {
       {
         title: "Value",
         minor: true,
-        cell: (key) =>
-          all.get(key).type === "bytes" ? hint("binary") : cut(previewOf(all.get(key)), "mono"),
+        cell: (key) => cut(preview(all.get(key)), "mono"),
       },
       {
         title: "Changed",
@@ -155,7 +259,17 @@ export function keys(view) {
   const summary = h("span"),
     more = button("More keys", () => read(next), { hidden: true });
   const make = () =>
-    create(view.get("find")).then((done) => done && (view.go({ key: done.key }), read()));
+    create(view.get("find")).then((key) => key && (view.go({ key }), read()));
+  list.selectable((chosen) => {
+    const denied = chosen.find((key) => !may("write", key));
+    if (denied) return hint(`You cannot delete ${denied}. An administrator can allow it.`);
+    if (chosen.length > CHANGES_MAX) return hint(`You can delete up to ${CHANGES_MAX} at once.`);
+    return button("Delete…", async () => {
+      const done = await remove(chosen.map((key) => all.get(key)));
+      if (done && chosen.includes(view.get("key"))) view.set({ key: "" });
+      read();
+    });
+  });
   list.node.classList.add("tall");
   view.root.append(
     head(
@@ -173,11 +287,10 @@ export function keys(view) {
     const mine = ++asked,
       prefix = view.get("find");
     try {
-      const page = await get(`/v1/keys?${queryOf({ prefix, page_token, limit: PAGE })}`);
+      const page = await listKeys(prefix, { page_token, limit: PAGE });
       if (mine !== asked) return;
       if (!page_token) all.clear();
-      for (const x of page.items)
-        all.set(typeof x.key === "string" ? x.key : JSON.stringify(x.key), x);
+      for (const x of page.items) all.set(x.key, x);
       next = page.next_page_token || "";
       more.hidden = !next;
       summary.textContent =
@@ -215,7 +328,7 @@ export function keys(view) {
         title: key,
         body: failed
           ? failure(item, `the key ${key}`, open)
-          : hint("This key does not exist, you cannot read it, or its name is not text."),
+          : hint("This key does not exist, or you cannot read it."),
         close: () => view.set({ key: "" }),
       });
   }

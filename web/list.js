@@ -92,7 +92,7 @@ export class List {
     this.grid.addEventListener("scroll", () => this.draw(), { passive: true });
     this.grid.addEventListener("keydown", (e) => this.key(e));
     // The browser would select the text between the two clicks of a range.
-    this.body.addEventListener("mousedown", (e) => e.shiftKey && this.actions && e.preventDefault());
+    this.body.onmousedown = (e) => void (e.shiftKey && this.actions && e.preventDefault());
     this.grid.addEventListener("focus", () => this.grid.matches(":focus-visible") && this.move(0));
     const sizes = new ResizeObserver(() =>
       this.narrow === this.isNarrow() ? this.draw() : this.rebuild(),

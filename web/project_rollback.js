@@ -1,5 +1,6 @@
 // Rolling a whole project back to a time or a revision.
 import { h, clock, dialog, field, orStay } from "./dom.js";
+import { isLive } from "./environments.js";
 import { checkbox, select } from "./parts.js";
 import { review, warningOf, withFaults } from "./publish.js";
 import { planOf, sender, targetFields } from "./rollback.js";
@@ -12,7 +13,8 @@ const leftSecrets = ({ secrets_left = [] }) =>
 /** @param {import("./scope.js").Project} project */
 export async function rollBackProject(project) {
   const environments = labelled(project, project.environments),
-    where = select("", [["", "All, with the schemas"], ...environments], ""),
+    first = project.environments.find((x) => !isLive(project, x)) ?? project.environments[0],
+    where = select("", [...environments, ["", "All, with the schemas"]], first),
     target = targetFields();
   let secrets = false;
   const also = checkbox(

@@ -43,6 +43,14 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
   const isNamed = (/** @type {any} */ x) =>
     (x.kind === "flag" ? flags : x.kind === "config" ? configs : [])?.includes(x.key);
 
+  function sameness() {
+    const named = configs ?? flags;
+    if (!named) return "Nothing differs between";
+    const noun = configs ? "config" : "flag";
+    return named.length > 1
+      ? `These ${plural(named.length, noun)} are the same in`
+      : `This ${noun} is the same in`;
+  }
   /** @param {any} found the server's list of differences */
   function differences(found) {
     /** @type {any[]} */
@@ -62,7 +70,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
         if (differs) boxes[i].querySelector("input")?.click();
       });
     const rows = items.map((x, i) => [boxes[i], valueCell(x, "to"), valueCell(x, "from")]);
-    if (!rows.length) return hint(`Nothing differs between ${source.value} and ${target.value}.`);
+    if (!rows.length) return hint(`${sameness()} ${source.value} and ${target.value}.`);
     return [
       copies.length > 1 && checkbox("All, except deletions", ticked.size > 0, tickAll),
       table("Differences", ["Name", `In ${source.value}`, `In ${target.value} now`], rows),

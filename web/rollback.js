@@ -6,7 +6,9 @@ import { TXN_MAX, review, warningOf, withFaults } from "./publish.js";
 import { prefixesOf } from "./scope.js";
 
 const HOUR_MS = 3600e3;
+// No time is chosen at first, because one before a config was created deletes that config.
 const TARGETS = [
+  ["", "Choose…"],
   ["1", "An hour ago"],
   ["24", "Yesterday at this time"],
   ["168", "A week ago"],
@@ -64,16 +66,18 @@ export async function restore(kind, key, environment, { version, revision }) {
 
 /** The fields that choose a time or a revision. `moment` returns it as part of a request. */
 export function targetFields() {
-  const target = select("", TARGETS, "24", arrange),
+  const target = select("", TARGETS, "", arrange),
     time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
     revision = input("", { inputmode: "numeric" });
-  const timeField = field("Time", time),
+  const targetField = field("Back to", target),
+    timeField = field("Time", time),
     revisionField = field("Revision", revision);
   function arrange() {
     timeField.hidden = target.value !== "time";
     revisionField.hidden = target.value !== "revision";
   }
   function moment() {
+    if (!target.value) targetField.refuse("Choose how far to go back.");
     if (target.value === "revision")
       return /^\d+$/.test(revision.value)
         ? { revision: Number(revision.value) }
@@ -82,7 +86,7 @@ export function targetFields() {
     return { time: Date.parse(time.value) || timeField.refuse("Choose a date and a time.") };
   }
   arrange();
-  return { field: field("Back to", target), details: [timeField, revisionField], moment };
+  return { field: targetField, details: [timeField, revisionField], moment };
 }
 
 export async function rollback(kind, names, environment, below = "", project = null) {

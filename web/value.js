@@ -1,4 +1,5 @@
 // Converts config values to and from text, and provides an editor for each value type.
+import { escaped, hasControls, unescaped, visible } from "./bytes.js";
 import { h, field, plural } from "./dom.js";
 import { exact } from "./http.js";
 import { input, toggle } from "./parts.js";
@@ -18,7 +19,9 @@ export const TYPES = [
   ["json", "JSON"],
   ["bytes", "Bytes (base64)"],
 ];
-const PREVIEW = 160;
+const PREVIEW = 160; // a multiple of 4, so that base64 that is cut there stays valid
+const ON = /^\s*("?)(true|yes|on|y|1|enabled?)\1\s*$/i,
+  OFF = /^\s*("?)(false|no|off|n|0|disabled?|)\1\s*$/i;
 
 /** @type {(type: string) => boolean} */
 const isText = (type) => type === "string" || type === "bytes";
@@ -39,7 +42,7 @@ export const valueOf = (type, text) => ({ type, value: isText(type) ? text : par
 export const flatText = ({ value }) =>
   typeof value === "string" && value ? value : JSON.stringify(value);
 /** @type {(item: Value) => string} */
-export const previewOf = (item) => flatText(item).slice(0, PREVIEW);
+export const previewOf = (item) => visible(flatText(item).slice(0, PREVIEW));
 /** @type {(faults: Fault[]) => string} */
 export const faultCount = (faults) => (faults.length ? plural(faults.length, "error") : "");
 
@@ -187,15 +190,20 @@ export const valueEditor = (type, text, edited) => {
   /** @type {HTMLElement & {value: string}} */
   const control =
     type === "boolean"
-      ? toggle("Value", text === "true", edited && turn)
+      ? toggle("Value", ON.test(text), edited && turn)
       : type === "number"
         ? input("", props)
         : h("textarea", { ...props, rows });
-  control.value = type === "boolean" ? String(text === "true") : text;
-  const node = field("Value", control);
+  const binary = type === "string" && hasControls(text),
+    unclear = type === "boolean" && !ON.test(text) && !OFF.test(text);
+  control.value = type === "boolean" ? String(ON.test(text)) : binary ? escaped(text) : text;
+  const advice = unclear
+    ? `“${text.slice(0, PREVIEW)}” means neither on nor off. Set the switch yourself.`
+    : "";
+  const node = field("Value", control, binary ? "\\xNN stands for a control character." : advice);
   return {
     node,
-    text: () => withLineEndings(control.value, text),
+    text: () => (binary ? unescaped(control.value) : withLineEndings(control.value, text)),
     focus: () => (control.focus(), control instanceof HTMLInputElement && control.select()),
     faults: (all) => node.error(all.map((x) => x.text).join("\n")),
   };

@@ -1,10 +1,11 @@
 """The REST door's configs, by curl over HTTP/1.1 and over HTTP/2."""
+import base64
 import json
 import os
 import subprocess
 import urllib.parse
 
-from lib.node import confman_bin
+from lib.node import confman_bin, wait_until
 from lib.rest import Rest
 from lib.web import curl
 
@@ -248,6 +249,50 @@ class RestTest(Rest):
         self.problem(self.call("GET", url), 404)
         self.problem(self.call("PUT", url + "?lease=" + lease, "-d", "v"), 404)
         self.problem(self.call("PUT", url + "?lease=none", "-d", "v"), 400)
+
+    def test_changes_of_plain_keys_name_the_writes_that_were_read(self):
+        prefix = self.name("")
+
+        def change(name, **more):
+            return dict(key_base64=base64.b64encode(prefix.encode() + name).decode(), **more)
+
+        def post(*changes, query=""):
+            return self.call("POST", "/v1/keys" + query, "-H", "Content-Type: application/json",
+                             "-d", json.dumps(dict(changes=changes)))
+
+        def listed():
+            return self.call("GET", "/v1/keys?prefix=" + prefix).json["items"]
+
+        def deletion(name, item):
+            return change(name, op="delete", if_version=item["version"],
+                          if_updated_at=item["updated_at"])
+
+        names = b"\n", b"\xfe", b"\xff"
+        creations = [change(x, value_base64="AA==", if_version=0) for x in names]
+        revision = post(*creations).json["revision"]
+        seen = listed()
+        self.assertEqual([(x.get("key_base64"), x["value"], x["revision"]) for x in seen],
+                         [(None, "\0", revision),
+                          *((x["key_base64"], "\0", revision) for x in creations[1:])])
+        self.problem(post(creations[0]), 412)
+
+        def recreated():
+            self.assertEqual(post(deletion(names[0], listed()[0])).status, 200)
+            self.assertEqual(post(creations[0]).status, 200)
+            return listed()[0]["updated_at"] != seen[0]["updated_at"]
+
+        wait_until(recreated, 30, "a key with another time")
+        self.problem(post(*map(deletion, names, seen)), 412)
+        self.assertEqual([x["version"] for x in listed()], [1, 1, 1])
+        new = change(b"new", value_base64="", if_version=0)
+        for bad in ([], [new] * 2, [new] * 129, [1], [dict(new, if_version=1)], [dict(new, ttl=1)],
+                    [dict(new, op="delete")], [dict(new, op="add")], [dict(new, lease="")],
+                    [dict(new, value_base64="?")], [change(b"new", value_base64="")],
+                    [dict(new, key_base64=base64.b64encode(b"confman/x").decode())]):
+            self.problem(post(*bad), 400)
+        self.problem(post(new, query="?dry_run=true"), 400)
+        self.assertEqual(post(*map(deletion, names, listed())).status, 200)
+        self.assertEqual(listed(), [])
 
     def test_list_of_plain_keys(self):
         """In pages, and without the server's own, which stand in between."""

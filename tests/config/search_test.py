@@ -121,6 +121,12 @@ class SearchTest(unittest.TestCase):
             self.assertEqual([x["name"] for x in old.rest.get("search?q=broken")["items"]],
                              ["broken"])
 
+    def test_a_name_by_its_words(self):
+        for key in "db/pool", "db/host":
+            self.call("PUT", "/v1/config/" + key, {"value": 1})
+        for text in "db pool", "POOL  db":
+            self.assertEqual(self.names(q=text), ["config default/db/pool"])
+
     def test_flags_by_description_owner_and_tag(self):
         self.call("PUT", "/v1/flags/a", {**OFF, "description": "Faster checkout",
                                          "metadata": {"owner": "growth", "tags": "web, q3"}})

@@ -146,6 +146,17 @@ class Doors(ThreeRegions):
         self.eu.cli("region", "share", "own/", "home", "eu", "us")
         self.assertIn("ap is not one of", self.eu.cli("region", "home", "own/", "ap", status=1))
 
+    def test_a_change_of_keys_names_a_write_that_another_region_has_listed(self):
+        for key in "orders/seen", "carts/seen":
+            self.eu.do("PUT", "keys/" + key, "one")
+            self.us.sees(key, "one")
+            seen, = self.us.get("keys?prefix=" + key)["items"]
+            body = dict(changes=[dict(
+                key_base64=base64.b64encode(key.encode()).decode(), op="delete",
+                if_version=seen["version"], if_updated_at=seen["updated_at"])])
+            self.us.do("POST", "keys", body)
+            self.refused(self.us.ask("POST", "keys", body), 412, "precondition")
+
     def test_an_import_syncs_outside_the_home_region(self):
         source = os.path.join(self.all.folder, "spring")
         os.mkdir(source)

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.cluster
 
 # Writes that concern only the region that receives them, or that every region may make.
 REGIONAL = Selection(
-    rest="KEY SINK REGIONS?(_ACTION)? CONFLICT CLUSTER_(CHANGE|FINALIZE|JOIN) JOIN_TOKENS? "
+    rest="KEYS? SINK REGIONS?(_ACTION)? CONFLICT CLUSTER_(CHANGE|FINALIZE|JOIN) JOIN_TOKENS? "
          "QUOTA.* SETTINGS NOTIFICATION_TEST "
          "LOG(IN|OUT).* REGISTER HEARTBEAT DEREGISTER MAINTENANCE SEAL_ACTION "
          "MESH_(ADMIT|CERTIFICATE) SNAPSHOT_UPLOAD LOCK(_.*)? CERTIFICATE.*",

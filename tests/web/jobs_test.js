@@ -43,16 +43,20 @@ module.exports = {
     ]);
   }),
 
-  job_roll_back_to_yesterday: job("reviewer", 5, async (page) => {
+  job_roll_back_to_yesterday: job("reviewer", 7, async (page) => {
     await go(page, "Configs");
     await page.hit(/^search\//);
     await page.hit("Roll back…");
+    await page.choose("Environment", "prod");
+    await page.choose("Back to", "Yesterday at this time");
     await page.hit("Review");
     await page.confirm("Roll back");
     await page.see("Rolled back to");
     assert.strictEqual(await value(page, "search/page_size"), 24);
     const other = await openShop("reviewer", "#/configs");
     await other.hit("Roll back…");
+    await other.choose("Environment", "prod");
+    await other.choose("Back to", "Yesterday at this time");
     await other.hit("Roll back its flags too", "checkbox");
     await other.hit("Review");
     await other.locator(".diff .new", { hasText: "All others: 5% on" }).waitFor();

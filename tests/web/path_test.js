@@ -54,6 +54,8 @@ async function weekInBrowser() {
   await bob.see("web.wallet is published");
   await bob.visit("#/configs?project=web");
   await bob.hit("Promote…");
+  await bob.choose("To", "prod (reviewed)");
+  await bob.choose("From", "staging");
   await bob.hit("All, except deletions", "checkbox");
   await bob.hit("Review");
   await agree();

@@ -393,6 +393,7 @@ module.exports = {
     await store("bad");
     const page = await openShop("again", "#/project?project=again");
     await page.hit("Roll back…");
+    await page.choose("Environment", "All, with the schemas");
     await page.getByLabel("Back to").selectOption("revision");
     await page.getByLabel("Revision", { exact: true }).fill(String(revision));
     await page.getByLabel("Roll back the secrets too").check();

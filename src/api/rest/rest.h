@@ -144,7 +144,8 @@ struct rest_call {
     bool deletes;                              /* DELETE */
     bool create_only, must_exist, has_version; /* If-None-Match: *, If-Match: * and "N" */
     int64_t version;
-    bool has_tag; /* GET with If-None-Match */
+    const struct key_condition *key_conditions; /* of POST /v1/keys: one for each change */
+    bool has_tag;                               /* GET with If-None-Match */
     struct span tag;
 };
 

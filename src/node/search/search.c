@@ -70,6 +70,21 @@ static bool contains(struct search *s, struct span text)
     return memmem(text.data, text.len, s->text.data, s->text.len) != NULL;
 }
 
+/* True if the name contains each word of the query, so that "db pool" finds db/pool. */
+static bool name_matches(struct search *s, struct span name)
+{
+    if (!span_contains(s->text, SPAN(" ")))
+        return contains(s, name);
+    name = ascii_lower_copy(name, s->turn);
+    for (struct span rest = s->text; rest.len;) {
+        struct span word = span_cut(&rest, ' ');
+        spend_bytes(s, name.len);
+        if (word.len && !span_contains(name, word))
+            return false;
+    }
+    return true;
+}
+
 static void set_position(struct search *s, struct span position)
 {
     buf_reset(&s->position);
@@ -183,7 +198,7 @@ static void visit_key(struct search *s, const struct kv_version *v, struct span 
 {
     struct search_item item = { .kind = s->kind, .name = position };
     item.scope = span_cut(&item.name, '/');
-    bool matches = contains(s, item.name) || matches_secret_reference(s, position, item.scope);
+    bool matches = name_matches(s, item.name) || matches_secret_reference(s, position, item.scope);
     if (!item.name.len || segment_is_key(kv_key(v)) || (!matches && s->kind != SEARCH_FLAG) ||
         !call_may_access_list_item(&s->request, call_acl_resource_for_key(CALL_READ, kv_key(v))))
         return;
@@ -326,7 +341,7 @@ static void visit_service(struct search *s, struct span ns, const struct catalog
         spend_bytes(s, service->instances.items[0]->record->value_size);
     if (!s->next_instance) {
         *item = (struct search_item){ .kind = SEARCH_SERVICE };
-        s->service_matches = contains(s, name);
+        s->service_matches = name_matches(s, name);
     }
     if (!scan_instances(s, service) || !s->service_matches)
         return;

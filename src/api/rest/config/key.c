@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "api/rest/admin/region.h"
 #include "api/rest/config/item.h"
+#include "api/rest/config/key.h"
 #include "wire/protobuf/protobuf.h"
 
 #define RESERVED "confman/"
@@ -51,6 +52,8 @@ static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
 
 bool rest_conditional_write_needs_read_index(const struct rest_call *c)
 {
+    if (c->route == ROUTE_KEYS)
+        return c->writes;
     return c->route == ROUTE_KEY && (c->writes || c->deletes) && c->has_version && c->version > 0 &&
            has_many_writers(c, c->key);
 }
@@ -79,21 +82,26 @@ enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *a
 
 /* ---- requests ---- */
 
+const char *key_reserved_error(struct span key)
+{
+    return span_starts(key, SPAN(RESERVED))
+               ? "keys below confman/ are the server's own; use routes such as /v1/config"
+               : NULL;
+}
+
 static const char *key_error(struct span key)
 {
     if (!key.len)
         return "the key is empty";
-    if (span_starts(key, SPAN(RESERVED)))
-        return "keys below confman/ are the server's own; use routes such as /v1/config";
+    if (key_reserved_error(key))
+        return key_reserved_error(key);
     for (size_t i = 0; i < key.len; i++)
         if (key.data[i] < 0x20 || key.data[i] == 0x7f)
             return "the key has a control character; use /v3/kv for binary keys";
     return utf8_valid(key) ? NULL : "the key is not UTF-8; use /v3/kv for binary keys";
 }
 
-/* Parses a lease ID. Up to 16 digits are read as hexadecimal, which the CLI prints. Longer IDs are
- * read as decimal, which /v3/lease uses. */
-static bool lease_read(struct span s, int64_t *out)
+bool key_parse_lease(struct span s, int64_t *out)
 {
     uint64_t id;
     if (s.len > 16)
@@ -114,7 +122,7 @@ static enum err read_put_or_delete(const struct http_request *http, const struct
     if (c->writes)
         op = (struct kv_op){ .type = KV_OP_PUT,
                              .put = { .key = c->key, .value = arena_copy(arena, http->body) } };
-    if (q->lease.len && (c->deletes || !lease_read(q->lease, &op.put.lease)))
+    if (q->lease.len && (c->deletes || !key_parse_lease(q->lease, &op.put.lease)))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            c->deletes ? "lease is valid only for puts"
                                       : "lease must be the ID of a lease");
@@ -165,6 +173,8 @@ static struct kv_op range_op(const struct rest_call *c, struct span from, struct
 enum err rest_parse_keys_request(const struct http_request *http, struct arena *arena,
                                  struct rest_call *c, const char **detail)
 {
+    if (span_is(http->method, "POST"))
+        return key_parse_changes(http, arena, c, detail);
     struct query q;
     enum err e = read_query(http, arena, c, &q, detail);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
@@ -272,10 +282,27 @@ void rest_build_key_response(const struct rest_call *call, const struct kv *kv,
                                                  : SPAN("application/octet-stream"));
 }
 
+/* JSON's strings hold only UTF-8, so "key" alone would show different keys as the same. */
+static void write_name(struct jsonw *w, struct span key, struct arena *arena)
+{
+    jsonw_put_text(w, "key", key);
+    if (utf8_valid(key))
+        return;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    base64_encode(key, false, &b);
+    jsonw_put_text(w, "key_base64", buf_all(&b));
+    buf_close(&b);
+}
+
 void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
                               const struct reply *reply, struct arena *arena,
                               struct http_answer *out)
 {
+    if (call->writes) {
+        key_build_changes_response(reply, arena, out);
+        return;
+    }
     const struct kv_txn_result *t = &reply->txn;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision, n_listed = 0;
     const struct kv_version *last = NULL;
@@ -295,7 +322,7 @@ void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
             last = r->items[k];
             bytes += last->value_size;
             jsonw_object(&w);
-            jsonw_put_text(&w, "key", kv_key(last));
+            write_name(&w, kv_key(last), arena);
             config_write_value_and_type_json(&w, kv_value(last), last->type);
             write_metadata(&w, kv, last, rest_key_version(call, last));
             jsonw_object_end(&w);
