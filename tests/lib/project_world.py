@@ -123,6 +123,7 @@ class World:
         name, prefix = name_of(kind, place), prefix_of(kind, place)
         stored = "confman/config/%s/" % place.environment
         return dict(t=name, p=prefix, n=number, k=b64(stored + name), kind=kind,
+                    plain=b64("%s-%d" % (name, number)),
                     lock=b64("%s%s%d" % (stored, prefix, number)), value=mark("value", kind, place),
                     project=place.project, environment=place.environment,
                     ns=place.service_namespace, omits=False)

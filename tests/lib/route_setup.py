@@ -105,6 +105,7 @@ class RowSender:
     def words(name, number):
         place = "confman/config/prod/"
         return dict(t=name, p=name[:4], n=number, k=b64(place + name),
+                    plain=b64("%s-%d" % (name, number)),
                     lock=b64("%s%s%d" % (place, name[:4], number)))
 
     def prepare(self, one, name=OWN):

@@ -41,6 +41,7 @@ def table(path, pattern):
 
 # Placeholders in paths and bodies: {t} is the name of the resource, {p} its prefix, {k} its key in
 # base64, {lock} a lock below the prefix, {n} a new number and {r} the revision before `first`.
+# {plain} is a new plain key below the prefix, in base64.
 # {id}, {lease}, {held}, {leader} and {token} come from the answers to `first`.
 
 CONFIG = ("PUT", "/v1/config/{t}?" + E, dict(value="v{n}"))
@@ -92,8 +93,7 @@ REST = [
     *of_rest("CONFIG", "DELETE", "/v1/config/{t}?" + E, None, WRITE, CONFIG),
     *of_rest("KEYS", "GET HEAD", "/v1/keys?prefix={p}", None, SHOW),
     *of_rest("KEYS", "POST", "/v1/keys",
-             dict(changes=[dict(key_base64="{k}", value_base64="dg==", if_version=0)]), WRITE,
-             PLAIN, ("DELETE", PLAIN[1], None)),
+             dict(changes=[dict(key_base64="{plain}", value_base64="", if_version=0)]), WRITE),
     *of_rest("KEY", "GET HEAD", "/v1/keys/{t}", None, SHOW, PLAIN),
     *of_rest("KEY", "PUT", *PLAIN[1:], WRITE),
     *of_rest("KEY", "DELETE", "/v1/keys/{t}", None, WRITE, PLAIN),

@@ -43,7 +43,7 @@ KNOWN_GAPS: dict = {}
 
 
 def names_a_resource(one):
-    return callable(one.body) or re.search(r"\{(t|p|k|lock)\}", repr(one))
+    return callable(one.body) or re.search(r"\{(t|p|k|lock|plain)\}", repr(one))
 
 
 def resolve_all(member, words):

@@ -58,6 +58,7 @@ def prepare(home, one, number):
     """Sends the row's `first` requests to the home region, and returns its placeholders."""
     name = "app.k%d" % number
     words = dict(t=name, p="app.", n=number, k=routes.b64("confman/config/prod/" + name),
+                 plain=routes.b64("%s-%d" % (name, number)),
                  r=home.root("GET", "/v1/status")["revision"])
     for method, path, body in one.first:
         result = home.http("root", method, *substitute([path, body], words), one.protocol).read()
