@@ -88,7 +88,7 @@ def may_know_name(one: routes.Row, caller: str, kind: str, place: Place) -> bool
 def leaks(action: Action, caller: str, words: dict, answer: Answer) -> list[str]:
     """What the answer has that the caller may not read, and did not name in its request."""
     one = action.row
-    named = words["t"] if callable(one.body) or re.search("{[tk]}", repr(one[:5])) else ""
+    named = words["t"] if callable(one.body) or re.search("{(t|k|plain)}", repr(one[:5])) else ""
     found = [mark for mark, (kind, place) in marks_in(answer.text).items()
              if mark not in named and not may(caller, "read", kind, place) and not (
                  mark.startswith("name-") and may_know_name(one, caller, kind, place)) and not (
