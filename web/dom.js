@@ -151,6 +151,7 @@ export function dialog(of) {
         result = (await how()) ?? true;
         node.close();
       } catch (e) {
+        if (e.final) return endRepeated(e);
         const listed = [...node.querySelectorAll(".verdicts li")].map((x) => x.textContent);
         const [first = "This was refused for the reason shown above.", ...more] = explain(e)
           .filter((x) => !listed.includes(x))
@@ -158,7 +159,6 @@ export function dialog(of) {
         const items = more.map((x) => h("li", {}, x));
         refill(problem, first, items.length > 0 && h("ul", {}, items));
         problem.hidden = Boolean(e.shown);
-        if (e.final) pressed.disabled = true;
       } finally {
         busy = false;
         pressed.ariaBusy = null;
@@ -174,6 +174,17 @@ export function dialog(of) {
     if (begun) begun(go, second);
     (node.querySelector("[autofocus]") || node.querySelector("input, textarea") || go)?.focus();
   });
+}
+
+/**
+ * Ends the dialogs that wait for a write which an earlier attempt has made. Its result is unknown,
+ * so the view is read again.
+ * @param {Error} e
+ */
+function endRepeated(e) {
+  for (const x of openDialogs()) if (x.querySelector("[aria-busy=true]")) x.close();
+  note(e.message);
+  dispatchEvent(new Event("viewstale"));
 }
 
 // By the kind of work that a dialog holds: the title, text and buttons of the question.
@@ -308,6 +319,7 @@ export function note(text, action) {
 /** Shows a failure at the top of the open dialog, drawer or view, until it is dismissed. */
 export function complain(e) {
   if (e instanceof TypeError) throw e; // a bug of the page
+  if (e.final) return note(e.message);
   const place = ["dialog[open] .stack", ".drawer > .stack", "main"]
     .map((x) => document.querySelector(x))
     .find(Boolean);

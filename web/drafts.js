@@ -16,7 +16,7 @@ import {
 import { emergencyStanding, reviewsEmergency } from "./emergency.js";
 import { recheck } from "./health.js";
 import { versions } from "./history.js";
-import { call, get, isRepeated, peek, queryOf, who } from "./http.js";
+import { acceptRepeated, call, get, peek, queryOf, who } from "./http.js";
 import { List, wrapped } from "./list.js";
 import {
   banner,
@@ -48,7 +48,7 @@ import {
   writtenBy,
 } from "./publish.js";
 import { demanding, reachVerdicts } from "./reach.js";
-import { consentFor } from "./refusal.js";
+import { consentFor, worded } from "./refusal.js";
 import { startRollout } from "./rollout_start.js";
 import { helpers, shortEnvironment, titleIn } from "./scope.js";
 import { urlOf } from "./store.js";
@@ -313,7 +313,7 @@ function drawDraft(view, d, changed) {
       label,
       async () => {
         const [result] = await Promise.allSettled([act()]);
-        const warning = result.value?.warning ? ` ${sentence(result.value.warning)}` : "";
+        const warning = result.value?.warning ? ` ${worded(result.value.warning)}` : "";
         if (result.value) note(`Draft ${d.id} ${said}.${warning}`);
         await changed();
         if (result.reason && !result.reason.shown) complain(result.reason);
@@ -322,9 +322,7 @@ function drawDraft(view, d, changed) {
     );
   async function say(verb) {
     if (verb === "comment" && !text.value.trim()) textField.refuse("Write a comment first.");
-    await post(verb, { text: text.value.trim() || undefined }).catch(
-      (e) => isRepeated(e) || Promise.reject(e),
-    );
+    await post(verb, { text: text.value.trim() || undefined }).catch(acceptRepeated);
     keepUnsaved(id, null);
     return true;
   }

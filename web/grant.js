@@ -1,7 +1,7 @@
 // The dialog that grants a user or a role permissions on a prefix.
 import { h, dialog, field, note, refill } from "./dom.js";
 import { environments } from "./environments.js";
-import { call, find, get, update } from "./http.js";
+import { acceptRepeated, call, find, get, update } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { chainOf } from "./store.js";
 
@@ -53,7 +53,8 @@ export const createUser = async (name, password, nameField, created) => {
   if (!(await find(userPath(name)))) await update(userPath(name), { create: true });
   else if (!created.has(userPath(name))) nameField.refuse(`${name} exists already.`);
   created.add(userPath(name));
-  if (password) await call("POST", `${userPath(name)}?action=password`, { password });
+  if (password)
+    await call("POST", `${userPath(name)}?action=password`, { password }).catch(acceptRepeated);
   return { name, roles: [] };
 };
 export const passwordInput = () => input("", { type: "password", autocomplete: "new-password" });
@@ -149,11 +150,12 @@ export async function giveAccess(users, role) {
         (users.find((u) => u.name === user.value) ||
           (await createUser(name.value, password.value, nameField, created)));
       if (!exists) {
-        await update(rolePath(target), { create: true });
+        await update(rolePath(target), { create: true }).catch(acceptRepeated);
         created.add(rolePath(target));
       }
       // The role is assigned first, so that a refused grant leaves no unassigned role behind.
-      if (person) await update(userPath(person.name), { add_roles: [target] });
+      if (person)
+        await update(userPath(person.name), { add_roles: [target] }).catch(acceptRepeated);
       for (const [at, right] of [
         [where, verb.value],
         ...(withParents ? parents() : []).map((x) => [x, "read"]),
@@ -162,7 +164,7 @@ export async function giveAccess(users, role) {
           [kind.value]: at,
           prefix: prefix.value,
           verbs: [right],
-        });
+        }).catch(acceptRepeated);
       note(`${role || person.name} has access to ${prefix.value || "everything"} in ${where}.`);
     },
   });

@@ -107,6 +107,11 @@ const REPEATED =
  * @param {any} e
  */
 export const isRepeated = (e) => e.code === "region_repeated";
+/**
+ * Catches that refusal for a caller that goes on without the response.
+ * @param {any} e
+ */
+export const acceptRepeated = (e) => (isRepeated(e) ? {} : Promise.reject(e));
 
 /**
  * Sends a request. If a write gets no answer, the same write is next sent with the same idempotency
@@ -217,6 +222,7 @@ export const refresh = async () => remember(await get("/v1/me"));
 // Whom an issuer has signed in is signed out there, too.
 export async function logout() {
   const done = await once("POST", "/v1/logout", {});
+  unanswered.clear(); // It may hold a secret.
   remember({ ...me, user: null, admin: false, roles: [] });
   if (done.issuer_logout_url) location.assign("/v1/logout/oidc");
 }

@@ -13,7 +13,7 @@ import {
   since,
 } from "./dom.js";
 import { difference } from "./history.js";
-import { call, get, queryOf } from "./http.js";
+import { acceptRepeated, call, get, queryOf } from "./http.js";
 import { List, marked, wrapped } from "./list.js";
 import { drawMerged, mergingRule } from "./merged.js";
 import {
@@ -83,7 +83,7 @@ const changeOf = (key, seen, content) => ({
   ...(content ? { value_base64: btoa(bytesOf(content)), lease: seen?.lease } : { op: "delete" }),
 });
 /** @type {(changes: object[]) => Promise<any>} */
-const write = (changes) => call("POST", "/v1/keys", { changes });
+const write = (changes) => call("POST", "/v1/keys", { changes }).catch(acceptRepeated);
 
 /** @param {Content} content @param {(() => any) | null} edited */
 function contentEditor({ text, binary }, edited) {

@@ -3,6 +3,7 @@ import { h, count, dialog, explain, field, orStay, plural, refill } from "./dom.
 import { call, queryOf } from "./http.js";
 import { checkbox, cut, hint, select, table } from "./parts.js";
 import { review, withFaults } from "./publish.js";
+import { worded } from "./refusal.js";
 import { labelled, shortEnvironment } from "./scope.js";
 import { previewOf } from "./value.js";
 
@@ -102,7 +103,8 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     const prune = all.some((x) => x.change === "removed"),
       body = { configs: keys("config"), flags: keys("flag"), segments: keys("segment"), prune };
     const plan = await planOf(body).catch(withFaults);
-    if (!plan.changed) throw new Error(plan.warnings?.join(" ") || "These no longer differ.");
+    if (!plan.changed)
+      throw new Error(plan.warnings?.map(worded).join(" ") || "These no longer differ.");
     return orStay(
       review({
         plan,

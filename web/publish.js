@@ -15,14 +15,13 @@ import {
   orStay,
   plural,
   refill,
-  sentence,
 } from "./dom.js";
 import { emergencyOffer } from "./emergency.js";
 import { recheck } from "./health.js";
 import { call, find, isRepeated, queryOf, selectedProject } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { affectsOthers, reachSentences, reachVerdicts } from "./reach.js";
-import { WAIVERS, faultsOf, placedFaults } from "./refusal.js";
+import { WAIVERS, faultsOf, placedFaults, reworded, worded } from "./refusal.js";
 import { startRollout } from "./rollout_start.js";
 import { shortEnvironment } from "./scope.js";
 import { urlOf } from "./store.js";
@@ -177,7 +176,7 @@ export const plannedChanges = (items, total) => [
 /** The warnings of a plan or a draft, as items for a list with the class "verdicts". */
 export const warningVerdicts = (plan) =>
   [
-    ...(plan?.warnings ?? []).map(sentence),
+    ...(plan?.warnings ?? []).map(worded),
     ...(plan?.missing_secrets ?? []).map((x) => `The secret of \${${x}} is missing.`),
   ].map((x) => verdict("warn", x));
 
@@ -257,7 +256,7 @@ const undoing = (items, done) =>
  * @param {{warning?: string, local_override?: boolean}} done
  */
 export const warningOf = (done) =>
-  done.warning && `${done.local_override ? "The flag is" : "Warning:"} ${done.warning}.`;
+  done.warning && `${done.local_override ? "The flag is" : "Warning:"} ${reworded(done.warning)}.`;
 
 /**
  * Publishes without a review, as a switch does. If the server refuses, the review opens.
@@ -478,7 +477,7 @@ export function review({
       !plan &&
         items.some((x) => x.kind === "flag" && !x.op) &&
         reach?.warning &&
-        verdict("warn", sentence(reach.warning)),
+        verdict("warn", worded(reach.warning)),
       reachVerdicts(reach, writtenBy(items)),
       lines,
       e?.code === "guard_rollout" && total === 1 && !plan && items.filter(lacksBase).map(baseOffer),

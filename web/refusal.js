@@ -2,8 +2,8 @@
 import { sentence } from "./dom.js";
 
 /**
- * The server words its errors for API clients. These phrases name fields and query parameters,
- * which a user of the web UI neither sees nor sets.
+ * The server words its errors for API clients. These phrases name commands, fields and query
+ * parameters, which a user of the web UI neither sees nor sets.
  * @type {[RegExp, string][]}
  */
 const REWORDINGS = [
@@ -18,6 +18,10 @@ const REWORDINGS = [
   ],
   [/^(a quota needs a limit): rate, .*/, "$1. Fill in at least one; a burst also needs a rate"],
   [/^from and to are the same name$/, "that is its name already"],
+  [/confman flag enable switches (it|one) on/, "the switch under Flags turns $1 on"],
+  [/confman flag enable does that/, "its switch does that"],
+  [/until confman flag enable/, "until somebody switches it on"],
+  [/use confman flag set --off-variant or metadata\.\w+/, "open the flag"],
   [/ with a change_log$/, " with a reason. Select fewer"],
   [/[,;:] (or use |to delete it anyway, use \?)?force=true\b.*$/, ""],
   [
@@ -27,7 +31,10 @@ const REWORDINGS = [
 ];
 
 /** @param {string} text */
-const reworded = (text) => REWORDINGS.reduce((t, [from, to]) => t.replace(from, to), text.trim());
+export const reworded = (text) =>
+  REWORDINGS.reduce((t, [from, to]) => t.replace(from, to), text.trim());
+/** @param {string} text */
+export const worded = (text) => sentence(reworded(text));
 
 /**
  * The entries of the field "errors". In Vault's API, they are plain strings.
@@ -75,7 +82,7 @@ export function messageOf(status, body) {
     first = errorsOf(body)[0]?.detail;
   if (first && (!summary || summary.replace(/^\/\S*: /, "") === first))
     return faultsOf({ body })[0];
-  return sentence(reworded(summary || `the server answered ${status}`));
+  return worded(summary || `the server answered ${status}`);
 }
 
 /**

@@ -1,7 +1,7 @@
 // The regions view: lag in both directions, the writes that a failure would lose, home regions, and
 // conflicts.
 import { h, svg, button, dialog, field, note, sentence, clock, count, plural } from "./dom.js";
-import { get, call, peek, queryOf } from "./http.js";
+import { acceptRepeated, get, call, peek, queryOf } from "./http.js";
 import {
   head,
   card,
@@ -736,7 +736,7 @@ const markShards = (f, names) => {
       for (const name of names.filter((x) => shards.has(x) !== f.shards.includes(x)))
         await call("POST", `/v1/regions/${name}:mark`, {
           kind: shards.has(name) ? "shard" : "region",
-        });
+        }).catch(acceptRepeated);
     },
   });
 };

@@ -1,6 +1,6 @@
 // The dialog that starts a rollout, with a preview of the clients that each wave would reach.
 import { h, count, debounced, dialog, explain, field, note, plural, refill } from "./dom.js";
-import { call, isRepeated, queryOf } from "./http.js";
+import { acceptRepeated, call, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { measureOf, readMetrics } from "./project_metrics.js";
 import { reachVerdicts } from "./reach.js";
@@ -183,9 +183,7 @@ export function startRollout(what, { confirm, force } = {}) {
       approves && { person: 1 },
       ...[...watched].map((metric) => ({ metric })),
     ].filter(Boolean);
-    const r = await post({ ...plan(), gates }).catch((e) =>
-      isRepeated(e) ? {} : Promise.reject(e),
-    );
+    const r = await post({ ...plan(), gates }).catch(acceptRepeated);
     dispatchEvent(new Event("rolloutstart"));
     note(r.id ? `Rollout ${r.id} has started.` : "The rollout has started.", [
       "Open",

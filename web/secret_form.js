@@ -3,7 +3,7 @@ import { h, dialog, field, note } from "./dom.js";
 import { call, get, queryOf } from "./http.js";
 import { addButton, hint, iconButton, input, rowButton } from "./parts.js";
 import { escapePath } from "./store.js";
-import { parse, same, syntaxFaults } from "./value.js";
+import { parse, syntaxFaults } from "./value.js";
 
 const RANDOM_BYTES = 24;
 
@@ -32,15 +32,6 @@ const patchOf = (shape, next) =>
         ...Object.entries(next).map(([name, x]) => [name, patchOf(shape[name], x)]),
       ])
     : next;
-
-/**
- * True if the patch would change nothing.
- * @type {(value: any, patch: any) => boolean}
- */
-const isApplied = (value, patch) =>
-  isObject(value) && isObject(patch)
-    ? Object.entries(patch).every(([name, x]) => x === undefined || isApplied(value[name], x))
-    : same(value ?? null, patch);
 
 /**
  * The inputs of one field. A stored field that is left empty keeps its value.
@@ -126,18 +117,12 @@ export async function writeSecret({ namespace, path, version = 0, fields, folder
   );
   const add = () => rows.appendChild(fieldRow()).querySelector("input")?.focus();
   if (!rows.firstChild) add();
-  let unanswered = false; // An earlier attempt may have been stored.
+  let unanswered = false; // Idempotency keys expire, and cover only what regions share.
 
-  /** @param {any} data */
-  async function conflict(data) {
-    const reason = "to check a write that got no response",
-      now = await get(
-        secretUrl(full(), unanswered ? { namespace, reason } : { namespace, metadata: true }),
-      );
-    if (now.data && isApplied(now.data, data)) return now;
+  async function conflict() {
     const cause = unanswered ? ", perhaps from your earlier attempt" : "";
     if (!version) nameField.refuse(`${full()} exists already${cause}.`);
-    version = now.version ?? now.current_version;
+    version = (await get(secretUrl(full(), { namespace, metadata: true }))).current_version;
     throw new Error(
       `Version ${version} was stored meanwhile${cause}. Store again to write your values over it.`,
     );
@@ -153,7 +138,7 @@ export async function writeSecret({ namespace, path, version = 0, fields, folder
     const url = secretUrl(full(), { namespace, version, action: fields && "patch" });
     return call(fields ? "POST" : "PUT", url, { data }).catch((e) => {
       if (!e.status || e.status >= 500) unanswered = true;
-      return e.status === 412 ? conflict(data) : Promise.reject(e);
+      return e.status === 412 ? conflict() : Promise.reject(e);
     });
   }
   const advice = fields

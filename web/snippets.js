@@ -18,7 +18,7 @@ const shell = (text) => (/^[\w./:,=-]+$/.test(text) ? text : `'${text.replace(/'
 export const setup = ({ endpoints, ca, token, project, environment }) =>
   [
     `export CONFMAN_ENDPOINT=${shell(endpoints.join(","))}`,
-    `export CONFMAN_PROJECT=${project} CONFMAN_ENVIRONMENT=${environment}`,
+    `export CONFMAN_PROJECT=${shell(project)} CONFMAN_ENVIRONMENT=${shell(environment)}`,
     token && `export CONFMAN_TOKEN=${token}`,
     ca && `export CONFMAN_CACERT="$PWD/ca.pem"\ncat >ca.pem <<END\n${ca.trim()}\nEND`,
   ]

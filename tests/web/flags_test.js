@@ -349,7 +349,7 @@ module.exports = {
     await page.see("Switched off: everyone gets off.");
     await page.enter("Owner", "ann");
     await page.publish();
-    await page.see("Warning: flag usual stays switched off");
+    await page.see("Warning: flag usual stays switched off; the switch under Flags turns it on");
     assert.strictEqual(await variant("usual", {}), "off");
     await page.hit("usual in default", "switch");
     await page.see("usual is on in default.");

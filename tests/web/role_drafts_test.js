@@ -4,22 +4,11 @@ const { spawn } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const { PICTURES, becomes, close, inspectEveryLook } = require("./browser.js");
-const { binary, members, project, root } = require("./roles.js");
+const { binary, loseResponse, members, project, root } = require("./roles.js");
 
 const { apps } = JSON.parse(process.env.PAGE_ROLES || "{}");
 const HOSTS = ["a", "b", "c"];
 const look = PICTURES ? inspectEveryLook : (page, name, text) => page.see(text);
-
-// The server gets the next matching write, and the page does not get its response.
-async function loseResponse(page, path, act) {
-  const matches = (url) => path.test(url.pathname) && !url.searchParams.has("dry_run");
-  const lose = async (route) => (await route.fetch(), route.abort());
-  await page.route(matches, lose, { times: 1 });
-  await act();
-  await page.see("The server cannot be reached.");
-  page.wrong = page.wrong.filter((x) => !x.includes("ERR_FAILED"));
-  await act();
-}
 
 // A program that appends each value that it is started with to its host's file.
 function runApp(token, host, i) {

@@ -1,7 +1,7 @@
 // Flags and secrets as a project's members use them, and typed work that must not be dropped.
 const assert = require("node:assert");
 const { PICTURES, becomes, close, inspect, inspectEveryLook } = require("./browser.js");
-const { project, root } = require("./roles.js");
+const { loseResponse, project, root } = require("./roles.js");
 
 const ON_OFF = { variants: { on: true, off: false }, defaultVariant: "off" };
 const DISCARD = "Discard what you typed?";
@@ -137,14 +137,9 @@ module.exports = {
     await page.enter("Value of tls", '{"on": false}');
     await page.hit("Remove port");
 
-    await page.route(/action=patch/, (route) => route.fetch().then(() => route.abort()), {
-      times: 1,
-    });
-    await page.hit("Store");
-    await page.see("The server cannot be reached.");
-    page.wrong = page.wrong.filter((x) => !x.includes("ERR_FAILED"));
-    await page.hit("Store");
-    await page.see("dev/db is stored as version 2.");
+    await loseResponse(page, /dev\/db$/, () => page.hit("Store"));
+    await page.see("This is done already");
+    await page.getByRole("button", { name: "Reveal version 2" }).waitFor();
     const stored = await app("GET", path);
     assert.deepStrictEqual(stored.data, { user: "shop", password, tls: { on: false } });
     assert.strictEqual(stored.version, 2);
@@ -174,7 +169,7 @@ module.exports = {
     const reads = await page.getByText("kept-owner read secret").allTextContents();
     assert.deepStrictEqual(
       reads.map((x) => x.split(", ")[1]),
-      ["version 1 “a test”", "version 2 “to check a write that got no response”"],
+      ["version 1 “a test”"],
     );
     if (PICTURES) await look(page, "audit-versions", "version 4");
 
@@ -191,6 +186,20 @@ module.exports = {
     await page.see("theirs");
     await page.hit("Reveal version 4");
     await look(page, "reveal-unaudited", "This server has no audit log");
+    await close(page);
+  },
+
+  async role_flags_a_secret_is_proposed_once() {
+    const shop = await project("once");
+    const page = await shop.open("developer", "#/project?project=once");
+    await page.hit(/^Propose a secret/);
+    await page.enter("Path", "db");
+    await page.enter("Name", "password");
+    await page.enter("Value", "new");
+    await loseResponse(page, /txn$/, () => page.hit("Propose"));
+    await page.getByRole("status").getByText("This is done already").waitFor();
+    await page.getByRole("dialog").waitFor({ state: "detached" });
+    assert.strictEqual((await root("GET", "drafts?project=once")).items.length, 1);
     await close(page);
   },
 };

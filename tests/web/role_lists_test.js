@@ -1,7 +1,7 @@
 // Plain keys and bulk edits of configs, compared with etcd's API and an application's values.
 const assert = require("node:assert");
 const { PICTURES, becomes, close, inspect, inspectEveryLook, row, rows } = require("./browser.js");
-const { PASSWORD, openAs, project, root } = require("./roles.js");
+const { PASSWORD, loseResponse, openAs, project, root } = require("./roles.js");
 
 const base64 = (bytes) => Buffer.from(bytes, "latin1").toString("base64");
 const bytes = (text = "") => Buffer.from(text, "base64").toString("latin1");
@@ -64,7 +64,7 @@ module.exports = {
     await page.hit("Cancel");
     await holds(page, "Value", "second");
     await save("third");
-    await page.hit("Save");
+    await loseResponse(page, /keys$/, () => page.hit("Save"));
     await page.see("version 2, 5 bytes");
     assert.strictEqual((await range("raw/lock"))[0].lease, lease);
     await revoke(lease);

@@ -67,10 +67,33 @@ async function project(name, fields = {}) {
   };
 }
 
+// The server gets the next matching write, and the page does not get its response.
+async function loseResponse(page, path, act) {
+  const matches = (url) => path.test(url.pathname) && !url.searchParams.has("dry_run");
+  const lose = async (route) => (await route.fetch(), route.abort());
+  await page.route(matches, lose, { times: 1 });
+  await act();
+  await page.see("The server cannot be reached.");
+  page.wrong = page.wrong.filter((x) => !x.includes("ERR_FAILED"));
+  await act();
+}
+
 function resolver() {
   const dns = new Resolver();
   dns.setServers([`127.0.0.1:${members[0].dns}`]);
   return dns;
 }
 
-module.exports = { PASSWORD, ROLES, URL, binary, client, members, openAs, project, resolver, root };
+module.exports = {
+  PASSWORD,
+  ROLES,
+  URL,
+  binary,
+  client,
+  loseResponse,
+  members,
+  openAs,
+  project,
+  resolver,
+  root,
+};
