@@ -390,6 +390,13 @@ class BackupTest(Case):
         self.roll_back(then, "--from", backup, "--secrets")
         self.assertEqual((self.value("pool"), self.fields("dev/db")), (1, dict(a="first")))
 
+    def test_force_restores_a_name_that_a_new_config_cannot_have(self):
+        keys = [dict(key=f"confman/config/dev/{self.name}/a//b", type="number", value=b64("1"))]
+        body = dict(project=self.name, backup=dict(keys=keys))
+        self.owner.expect(400, "POST", "rollback", body)
+        self.owner.post("rollback?force=true", body)
+        self.assertEqual(self.value("a%2F%2Fb"), 1)
+
     def test_an_unfit_backup_changes_nothing(self):
         empty = self.save("--etcd")
         self.write(self.config("pool", 1))

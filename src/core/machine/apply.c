@@ -735,16 +735,14 @@ static bool gets_receipt(const struct machine *m, const struct request *r)
     return r->id && !m->region && m->level >= MACHINE_LEVEL_0_5;
 }
 
-static void add_receipt(const struct apply *a)
+void apply_add_receipt(struct machine *m, const struct command *c, const struct reply *reply,
+                       size_t n_changes)
 {
-    struct machine *m = a->machine;
-    const struct request *r = a->request;
-    if (!gets_receipt(m, r) || a->reply->err ||
-        (r->type == REQUEST_TXN && !a->reply->txn.succeeded && !a->n_changes))
-        return;
-    struct receipts *all = journal_receipts(m->journal);
-    receipts_expire(all, a->command->now_ms - REGION_REQUEST_MS);
-    receipts_add(all, span_of(r->id, RECEIPT_ID_BYTES), kv_revision(m->kv), a->command->now_ms);
+    const struct request *r = &c->request;
+    if (gets_receipt(m, r) && !reply->err &&
+        (r->type != REQUEST_TXN || reply->txn.succeeded || n_changes))
+        receipts_add(journal_receipts(m->journal), span_of(r->id, RECEIPT_ID_BYTES),
+                     kv_revision(m->kv), c->now_ms);
 }
 
 static enum err check_conditions(const struct machine *m, const struct request *r,
@@ -756,12 +754,6 @@ static enum err check_conditions(const struct machine *m, const struct request *
         return ERR_PRECONDITION;
     bool of_auth = r->goal || request_changes_users_or_roles(r->type);
     return of_auth ? machine_check_projects(m, r, arena) : ERR_OK;
-}
-
-static bool may_be_long(const struct apply *a)
-{
-    const struct request *r = a->request;
-    return !a->group && !r->goal && !r->basis && !must_put_fence(r) && !gets_receipt(a->machine, r);
 }
 
 enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct span command,
@@ -781,11 +773,15 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
         reply->err = machine_check_shared_keys(m, &c.request, reply->err, arena, &a.group);
+    if (gets_receipt(m, &c.request))
+        receipts_expire(journal_receipts(m->journal), c.now_ms - REGION_REQUEST_MS);
     if (reply->err == ERR_OK)
         reply->err = check_conditions(m, &c.request, arena);
     *changes = NULL;
     *n_changes = 0;
-    if (reply->err == ERR_OK && may_be_long(&a) &&
+    bool may_be_long =
+        !a.group && !c.request.goal && !c.request.basis && !must_put_fence(&c.request);
+    if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
     struct journaling_prior_state before = journaling_capture_state(m);
@@ -798,7 +794,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         machine_follow_projects(m, &c, a.changes, a.n_changes, a.group != 0);
         machine_follow_groups(m, &c, a.group != 0);
         usage_follow(m->usage, m->kv, a.changes, a.n_changes);
-        add_receipt(&a);
+        apply_add_receipt(m, &c, reply, a.n_changes);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

@@ -195,6 +195,7 @@ static void commit_command(struct machine *m, struct machine_long *l)
         l->reply.del = l->result.ops[0].del;
     machine_follow_projects(m, &l->command, l->own.items, l->own.n, false);
     usage_follow(m->usage, m->kv, l->own.items, l->own.n);
+    apply_add_receipt(m, &l->command, &l->reply, d->n_changes);
     apply_finish_command(m, l->index, l->term, buf_all(&l->bytes), &l->reply);
     d->reply = &l->reply;
     d->puts = l->puts.items;

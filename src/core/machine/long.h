@@ -27,6 +27,9 @@ bool machine_key_still_has_lease(const struct machine *m, int64_t lease, struct 
 /* Attaches the key of a committed change to its new lease, or detaches it from its old lease. */
 void apply_update_key_lease(struct machine *m, const struct request *r, const struct kv_change *c);
 int64_t version_size_bytes(const struct kv_version *v); /* key plus value bytes; 0 for NULL */
+/* Remembers the ID of a command that took effect, so that a retry is refused. */
+void apply_add_receipt(struct machine *m, const struct command *c, const struct reply *reply,
+                       size_t n_changes);
 /* Marks the command at `index` as applied. */
 void apply_finish_command(struct machine *m, uint64_t index, uint64_t term, struct span command,
                           struct reply *reply);

@@ -4,6 +4,7 @@
 #include "base/test.h"
 #include "core/keys/keys.h"
 #include "core/machine/long.h"
+#include "core/region/region.h"
 
 enum { KEYS = 60, LEASES = 4, COMMANDS = 250, SEEDS = 40 };
 
@@ -400,6 +401,52 @@ TEST(machine_ends_at_work)
         arena_close(&arena);
         EXPECT(heap.used == 0);
     }
+}
+
+TEST(machine_keeps_the_receipt_of_a_long_command_for_a_limited_time)
+{
+    static const uint8_t id[REGION_REQUEST_BYTES] = { 1 };
+    const struct request put = { .type = REQUEST_PUT, .put.key = SPAN("a") };
+    const struct request del = { .type = REQUEST_DELETE,
+                                 .id = id,
+                                 .del = { .key = SPAN("a"), .range_end = SPAN("b") } };
+    const struct {
+        const struct request *request;
+        int64_t at_ms;
+        enum err err;
+    } steps[] = { { &put, 1, ERR_OK },
+                  { &del, 1, ERR_OK },
+                  { &put, 1, ERR_OK },
+                  { &del, REGION_REQUEST_MS, ERR_REGION_REPEATED },
+                  { &del, REGION_REQUEST_MS + 1, ERR_OK } };
+    struct alloc heap;
+    struct arena arena;
+    struct machine m;
+    struct buf b;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&b, &heap);
+    machine_open(&m, &heap);
+    m.level = MACHINE_LEVEL_0_5;
+    m.long_keys = 1;
+    for (size_t i = 0; i < sizeof(steps) / sizeof(*steps); i++) {
+        struct reply reply;
+        const struct kv_change *changes;
+        size_t n;
+        buf_reset(&b);
+        machine_command(steps[i].request, steps[i].at_ms, 0, &b);
+        EXPECT(machine_apply(&m, i + 1, 1, buf_all(&b), 0, &arena, &reply, &changes, &n) == ERR_OK);
+        EXPECT(reply.err == steps[i].err);
+        EXPECT(machine_is_bulk_delete_running(&m) == (steps[i].request == &del && !steps[i].err));
+        while (machine_is_bulk_delete_running(&m) && !machine_bulk_delete_step(&m, 2))
+            continue;
+        while (machine_is_bulk_delete_running(&m))
+            machine_bulk_delete_cleanup_step(&m, 2);
+    }
+    machine_close(&m);
+    buf_close(&b);
+    arena_close(&arena);
+    EXPECT(heap.used == 0);
 }
 
 /* Tests nested transactions whose deletions together exceed KV_OPS_MAX, the limit for a single

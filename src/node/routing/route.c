@@ -81,7 +81,8 @@ static int64_t earlier_attempt(const struct routing_call_state *x)
     if (m->region)
         return region_find_revision_by_request_id(m->region, x->id);
     const struct receipt *r = receipts_find(journal_receipts(m->journal), x->id);
-    return r ? r->revision : 0;
+    /* An old receipt stays until the next write with an ID is applied. */
+    return r && r->at_ms > loop_wall_ms(x->call->node->loop) - REGION_REQUEST_MS ? r->revision : 0;
 }
 
 static bool reject_repetition(const struct routing_call_state *x)
