@@ -180,9 +180,9 @@ TEST(rest_keys)
     char target[3 * CONFIG_KEY_MAX + 32] = "/v1/config/";
     size_t n = strlen(target);
     drive_open(&d);
-    EXPECT(ask(&d, "PUT", "/v1/config/a%2Fb/%E2%82%AC+%20", "{\"value\":1}") == 201);
-    EXPECT(span_is(d.call.key, "a/b/\xe2\x82\xac+ ") && told(&d, "\"a/b/\xe2\x82\xac+ \""));
-    EXPECT(ask(&d, "GET", "/v1/config/a/b/\xe2\x82\xac+%20", "") == 200);
+    EXPECT(ask(&d, "PUT", "/v1/config/a%2Fb/%E2%82%AC%20+", "{\"value\":1}") == 201);
+    EXPECT(span_is(d.call.key, "a/b/\xe2\x82\xac +") && told(&d, "\"a/b/\xe2\x82\xac +\""));
+    EXPECT(ask(&d, "GET", "/v1/config/a/b/\xe2\x82\xac%20+", "") == 200);
     memset(target + n, 'k', CONFIG_KEY_MAX + 1);
     EXPECT(ask(&d, "PUT", target, "{\"value\":1}") == 400 && told(&d, "longer than 256"));
     target[n + CONFIG_KEY_MAX] = 0;

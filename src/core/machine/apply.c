@@ -745,10 +745,17 @@ void apply_add_receipt(struct machine *m, const struct command *c, const struct 
                      kv_revision(m->kv), c->now_ms);
 }
 
-static enum err check_conditions(const struct machine *m, const struct request *r,
-                                 struct arena *arena)
+static bool is_repeated(struct machine *m, const struct command *c)
 {
-    if (gets_receipt(m, r) && receipts_find(journal_receipts(m->journal), r->id))
+    struct receipts *all = journal_receipts(m->journal);
+    receipts_expire(all, c->now_ms - REGION_REQUEST_MS);
+    return receipts_find(all, c->request.id) != NULL;
+}
+
+static enum err check_conditions(struct machine *m, const struct command *c, struct arena *arena)
+{
+    const struct request *r = &c->request;
+    if (gets_receipt(m, r) && is_repeated(m, c))
         return ERR_REGION_REPEATED;
     if (r->fence && !kv_compares_hold(m->kv, &r->fence->condition))
         return ERR_PRECONDITION;
@@ -773,10 +780,8 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
         reply->err = machine_check_shared_keys(m, &c.request, reply->err, arena, &a.group);
-    if (gets_receipt(m, &c.request))
-        receipts_expire(journal_receipts(m->journal), c.now_ms - REGION_REQUEST_MS);
     if (reply->err == ERR_OK)
-        reply->err = check_conditions(m, &c.request, arena);
+        reply->err = check_conditions(m, &c, arena);
     *changes = NULL;
     *n_changes = 0;
     bool may_be_long =
