@@ -264,8 +264,8 @@ struct request {
     struct span author; /* who asks; "" unknown */
     /* author was proven to be, as of this revision of auth; 0: it was not; REQUEST_BY_NODE */
     uint64_t auth_revision;
-    /* 16 bytes, or NULL. A write to shared keys whose id is remembered is not done again:
-     * ERR_REGION_REPEATED. Only for machines that have a region table. */
+    /* 16 bytes, or NULL. A write whose id is remembered is not done again: ERR_REGION_REPEATED. In
+     * a region, that holds only for shared keys (core/journal/receipts.h). */
     const uint8_t *id;
     /* The user or role that an AUTH_UPDATE changes, wholly or not at all. A TXN may have one too,
      * which is applied together with its success branch. Otherwise NULL. */
