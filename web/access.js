@@ -353,4 +353,5 @@ export function access(view) {
     }
   }
   read();
+  if (view.get("do") && mayAll()) (view.set({ do: "" }), addUser());
 }

@@ -20,6 +20,7 @@ import {
 } from "./parts.js";
 import { promote } from "./promote.js";
 import { objections, publishNow, review } from "./publish.js";
+import { isAboutKey } from "./refusal.js";
 import { rename } from "./rename.js";
 import { canConfig } from "./rights.js";
 import { rolloutBanner } from "./rollout_marks.js";
@@ -86,7 +87,9 @@ export async function createConfig(view, store, names, environment) {
       const item = () => store.item(full(), where.value, valueOf(type.value, editor.text()));
       const faults = syntaxFaults(type.value, editor.text());
       if (!faults.length) faults.push(...(await objections(item())));
-      editor.faults(faults);
+      editor.faults(faults.filter((x) => !isAboutKey(x)));
+      const ofKey = faults.find(isAboutKey);
+      if (ofKey) keyField.refuse(ofKey.text);
       if (faults.length) return orStay(null);
       // The grid may not have read what the environment inherits for this key.
       const inherited = await find(urlOf("config", full(), where.value, { stable: true })),

@@ -24,10 +24,25 @@ export const h = (tag, props, ...children) => fill(document.createElement(tag), 
 export const svg = (tag, props, ...children) =>
   fill(document.createElementNS(SVG, tag), props, children);
 
+/**
+ * Notes which menu is open in a node. The result opens the menu with that label in new content.
+ * @type {(node: Element) => <T extends Element>(next: T) => T}
+ */
+export const keepMenu = (node) => {
+  const label = node.querySelector(".menu[open] > summary")?.textContent;
+  return (next) => {
+    if (label)
+      for (const x of next.querySelectorAll(".menu > summary"))
+        if (x.textContent === label) x.parentNode.open = true;
+    return next;
+  };
+};
+
 // What stands in a node from now on; null stands for nothing.
 export function refill(node, ...children) {
+  const reopen = keepMenu(node);
   node.replaceChildren();
-  return fill(node, {}, children);
+  return reopen(fill(node, {}, children));
 }
 
 export function button(text, onclick, props = {}) {

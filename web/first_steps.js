@@ -10,6 +10,7 @@ import {
   hint,
   line,
   link,
+  padded,
   rowButton,
   segments,
   state,
@@ -263,6 +264,14 @@ export function firstSteps(view) {
           h("div", { class: "group" }, h("b", { class: "line" }, title), body),
         ),
       ),
+      (now.client || isFinished) &&
+        padded(
+          hint(
+            "Next, on ",
+            link("the project's screen", address("project", { project: now.project?.name })),
+            ": add members, create a key for prod, and propose a change there for review.",
+          ),
+        ),
     );
   }
 

@@ -20,7 +20,6 @@ import {
   withServedDefault,
   withTheirSwitch,
 } from "./flag_model.js";
-import { missingSegments } from "./flag_segments.js";
 import { trial } from "./flag_trial.js";
 import { switchFlags } from "./flags.js";
 import { history, shortChange, versions } from "./history.js";
@@ -38,6 +37,7 @@ import {
   toggle,
   update,
 } from "./parts.js";
+import { copyFlag } from "./promote.js";
 import { objections, review, switched } from "./publish.js";
 import { canFlag } from "./rights.js";
 import { followRollouts } from "./rollout_marks.js";
@@ -154,17 +154,8 @@ export async function flag(view) {
   }
   // The switch is that of the published flag. An unsaved edit follows it.
   const turn = () => switchFlags(store, [name], environment, !showsOn(now().value));
-  /** @param {string} from @param {string} to */
-  async function copy(from, to) {
-    const { value } = store.at(name, from),
-      also = await missingSegments(value.targeting, from, to).catch(complain);
-    if (also)
-      review({
-        items: [item(value, to), ...also],
-        summary: `This copies the flag as it is published in ${from}.`,
-        said: `${name} is copied to ${to}.`,
-      });
-  }
+  /** @type {(from: string, to: string) => Promise<any>} */
+  const copy = (from, to) => copyFlag(name, from, to).catch(complain);
   function actions() {
     const { from, inherited } = item(null),
       n = base ? describeChange(base.value, definition()).length || 1 : 1;

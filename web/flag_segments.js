@@ -7,6 +7,7 @@ import { addButton, chip, cut, hint, input, redraw, rowButton, select } from "./
 import { review, withFaults } from "./publish.js";
 import { canFlag, canFlags, may } from "./rights.js";
 import { fullName, labelled, prefixesOf, shortName } from "./scope.js";
+import { urlOf } from "./store.js";
 import { same } from "./value.js";
 
 /**
@@ -78,35 +79,32 @@ const namedBy = (rule) =>
       : Object.values(rule).flatMap(namedBy);
 
 /**
- * Returns the changes that add the segments of a copied rule to the target environment, if missing.
- * Shared segments are reviewed first and alone, because a project's approvers cannot approve a
- * draft that has one. The result is null unless they are published.
- * @type {(rule: any, from: string, to: string) => Promise<any[] | null>}
+ * A promotion takes no shared segment along, so those that the target lacks are reviewed first and
+ * alone. A project's approvers could not approve a draft that has one. Resolves with true if none
+ * is missing afterwards.
+ * @type {(flag: string, from: string, to: string) => Promise<boolean>}
  */
-export const missingSegments = async (rule, from, to) => {
-  const needed = new Set(namedBy(rule));
-  if (!needed.size) return [];
+export const copySharedSegments = async (flag, from, to) => {
+  const { definition } = await get(urlOf("flag", flag, from, { stable: true }));
+  const needed = new Set(namedBy(definition?.targeting));
+  if (!needed.size) return true;
   const [source, target] = await Promise.all([from, to].map((x) => segmentsOf(x)));
   for (const name of needed)
     if (!target.has(name)) namedBy(source.get(name)?.definition).forEach((x) => needed.add(x));
   const missing = [...source.values()].filter((x) => needed.has(x.name) && !target.has(x.name));
   const shared = missing.filter((x) => x.shared).map((x) => [x.name, x.definition.condition]);
-  if (shared.length && !may("write", `confman/flagset/${to}`))
+  if (!shared.length) return true;
+  if (!may("write", `confman/flagset/${to}`))
     throw new Error(
       `The flag needs the shared segment ${shared[0][0]}, which ${to} lacks. Ask an ` +
         "administrator to add it, or use a segment of the project.",
     );
-  if (shared.length) {
-    const done = await review({
-      items: [await sharedChange(to, Object.fromEntries(shared))],
-      what: `shared segments in ${to}`,
-      summary: `The flag needs shared segments that ${to} lacks. It is copied in the next step.`,
-    });
-    if (!done || done.draft) return null;
-  }
-  return missing
-    .filter((x) => !x.shared)
-    .map((x) => ownChange(to, x.name, undefined, x.definition));
+  const done = await review({
+    items: [await sharedChange(to, Object.fromEntries(shared))],
+    what: `shared segments in ${to}`,
+    summary: `The flag needs shared segments that ${to} lacks. It is copied in the next step.`,
+  });
+  return Boolean(done && !done.draft);
 };
 
 /**

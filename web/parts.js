@@ -1,5 +1,5 @@
 // The UI components that the views are built from.
-import { h, svg, button, icon, copy, count, refill, sentence } from "./dom.js";
+import { h, svg, button, icon, copy, count, keepMenu, refill, sentence } from "./dom.js";
 import { who } from "./http.js";
 import { STATES } from "./icons.js";
 import { directionOf, keyOfCell, nextOrder, sortButton, sorted } from "./sort.js";
@@ -293,6 +293,6 @@ export const redraw = (node, ...children) => {
  * @type {(node: HTMLElement, ...children: any[]) => void}
  */
 export const update = (node, ...children) => {
-  const next = refill(node.cloneNode(), children);
+  const next = keepMenu(node)(refill(node.cloneNode(), children));
   if (!next.isEqualNode(node)) redraw(node, [...next.childNodes]);
 };

@@ -4,7 +4,19 @@ import { h, dialog, field, note } from "./dom.js";
 import { call, queryOf } from "./http.js";
 import { bindingFields, readIssuers } from "./issuers.js";
 import { offerRotation } from "./leavers.js";
-import { addButton, card, checkbox, cut, hint, input, padded, rowButton, select } from "./parts.js";
+import {
+  addButton,
+  card,
+  checkbox,
+  cut,
+  hint,
+  input,
+  link,
+  padded,
+  rowButton,
+  select,
+} from "./parts.js";
+import { mayAll } from "./rights.js";
 import { labelled, mayManage, projectPath, shortEnvironment } from "./scope.js";
 
 /** @typedef {import("./scope.js").Project} Project */
@@ -59,6 +71,7 @@ export function membersCard(project, changed) {
     const user = input(member?.user),
       userField = field("User", user, "The name of an existing user, or of a group"),
       kind = select("", KINDS, ""),
+      newUser = h("p", { hidden: true }, link("New user…", "#/access?do=new")),
       about = hint(ROLES[member?.role ?? "developer"]);
     const role = select("", Object.keys(ROLES), member?.role ?? "developer", (to) => {
       about.textContent = ROLES[to];
@@ -66,13 +79,21 @@ export function membersCard(project, changed) {
     const done = await dialog({
       title: member ? `Role of ${member.user}` : `New member of ${name}`,
       action: member ? "Save" : "Add",
-      body: [!member && [field("Kind", kind), userField], field("Role", role), about],
+      body: [!member && [field("Kind", kind), userField, newUser], field("Role", role), about],
       submit() {
-        if (!user.value) userField.refuse("Enter the name of a user.");
-        const full = kind.value + user.value;
+        const typed = user.value.trim(),
+          full = member?.user ?? kind.value + typed;
+        if (!typed) userField.refuse("Enter the name of a user.");
         if (!member && members.some((x) => x.user === full))
-          userField.refuse(`${user.value} is a member already.`);
-        return call("POST", path, { user: full, role: role.value });
+          userField.refuse(`${typed} is a member already.`);
+        return call("POST", path, { user: full, role: role.value }).catch((e) => {
+          if (member || e.code !== "user_not_found") throw e;
+          newUser.hidden = !mayAll();
+          userField.refuse(
+            `There is no user ${typed}. ${mayAll() ? "Add one" : "Ask root to add one"} with ` +
+              "“New user”, under Users and roles. Single sign-on adds a user at the first sign-in.",
+          );
+        });
       },
     });
     if (!done) return;
@@ -175,7 +196,7 @@ export function keysCard(project, changed) {
         ...(use.value ? { environment: use.value } : { role: "ci" }),
         ...(pages.hidden ? {} : { role: "public", origins: originsIn(origins) }),
         ...binding.values(),
-        name: name.value || undefined,
+        name: name.value.trim() || undefined,
       }),
     );
   }

@@ -1,11 +1,46 @@
 // Promotion: the differences between two environments, of which the user ticks some to copy.
 import { h, count, dialog, explain, field, orStay, plural, refill } from "./dom.js";
+import { copySharedSegments } from "./flag_segments.js";
 import { call, queryOf } from "./http.js";
 import { checkbox, cut, hint, select, table } from "./parts.js";
 import { review, withFaults } from "./publish.js";
 import { worded } from "./refusal.js";
 import { labelled, shortEnvironment } from "./scope.js";
 import { previewOf } from "./value.js";
+
+// A dry run of a draft passes the guards, which the review then explains.
+const PLAN = { dry_run: "draft", confirm: true, force: true };
+
+/** @type {(body: object, query: object) => Promise<any>} */
+const request = (body, query) => call("POST", `/v1/promote?${queryOf(query)}`, body);
+
+/**
+ * Opens the review of the server's plan. Throws `unchanged`, or the warnings, if the plan is empty.
+ * @param {object} body @param {string} unchanged
+ * @param {{verb?: string, what?: string, summary: string, said?: string}} words as for the review
+ */
+async function reviewPromotion(body, unchanged, words) {
+  const plan = await request(body, PLAN).catch(withFaults);
+  if (!plan.changed) throw new Error(plan.warnings?.map(worded).join(" ") || unchanged);
+  return review({
+    plan,
+    send: (query, change_log) => request({ ...body, change_log }, query),
+    ...words,
+  });
+}
+
+/**
+ * Promotes one flag. The server reads it, because the page's own copy may be out of date.
+ * @param {string} name @param {string} from @param {string} to
+ */
+export async function copyFlag(name, from, to) {
+  if (!(await copySharedSegments(name, from, to))) return;
+  await reviewPromotion({ from, to, flags: [name] }, `${name} is the same in ${from} and ${to}.`, {
+    what: name,
+    summary: `This copies the flag as it is published in ${from}.`,
+    said: `${name} is copied to ${to}.`,
+  });
+}
 
 /** @type {(item: any, side: "from" | "to") => HTMLElement} */
 function valueCell(item, side) {
@@ -32,15 +67,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     place = h("div", { class: "group" });
   /** @type {Set<any>} */
   let ticked = new Set();
-  /** @type {(body: object, query?: object) => Promise<any>} */
-  const post = (body, query = {}) =>
-    call("POST", `/v1/promote?${queryOf(query)}`, {
-      ...{ from: source.value, to: target.value, project: project?.name },
-      ...body,
-    });
-  // A dry run of a draft passes the guards, which the review then explains.
-  const planOf = (/** @type {object} */ body) =>
-    post(body, { dry_run: "draft", confirm: true, force: true });
+  const ends = () => ({ from: source.value, to: target.value, project: project?.name });
   const isNamed = (/** @type {any} */ x) =>
     (x.kind === "flag" ? flags : x.kind === "config" ? configs : [])?.includes(x.key);
 
@@ -88,9 +115,9 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     ticked = new Set();
     refill(place, hint("Comparing…"));
     try {
-      let found = await post({});
+      let found = await request(ends(), {});
       if (found.changed > found.items.length && (configs || flags))
-        found = await planOf({ configs, flags, prune: true });
+        found = await request({ ...ends(), configs, flags, prune: true }, PLAN);
       if (asked === pair()) refill(place, differences(found));
     } catch (e) {
       if (asked === pair()) refill(place, h("p", { class: "problem" }, explain(e).join("\n")));
@@ -102,13 +129,8 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
       keys = (/** @type {string} */ kind) => all.filter((x) => x.kind === kind).map((x) => x.key);
     const prune = all.some((x) => x.change === "removed"),
       body = { configs: keys("config"), flags: keys("flag"), segments: keys("segment"), prune };
-    const plan = await planOf(body).catch(withFaults);
-    if (!plan.changed)
-      throw new Error(plan.warnings?.map(worded).join(" ") || "These no longer differ.");
     return orStay(
-      review({
-        plan,
-        send: (query, change_log) => post({ ...body, change_log }, query),
+      reviewPromotion({ ...ends(), ...body }, "These no longer differ.", {
         verb: "Promote",
         summary: `From ${source.value} to ${target.value}.`,
       }),

@@ -18,13 +18,13 @@ import {
 } from "./dom.js";
 import { emergencyOffer } from "./emergency.js";
 import { recheck } from "./health.js";
-import { call, find, isRepeated, queryOf, selectedProject } from "./http.js";
+import { call, find, get, isRepeated, queryOf, selectedProject } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { affectsOthers, reachSentences, reachVerdicts } from "./reach.js";
 import { WAIVERS, faultsOf, placedFaults, reworded, worded } from "./refusal.js";
 import { startRollout } from "./rollout_start.js";
 import { shortEnvironment } from "./scope.js";
-import { urlOf } from "./store.js";
+import { showWritten, urlOf } from "./store.js";
 import { address } from "./view.js";
 
 export const TXN_MAX = 60; // changes of a rollout that has a reason
@@ -180,7 +180,8 @@ export const warningVerdicts = (plan) =>
     ...(plan?.missing_secrets ?? []).map((x) => `The secret of \${${x}} is missing.`),
   ].map((x) => verdict("warn", x));
 
-// The subscribed clients that get the changes.
+// The subscribed clients that get the changes. The server lists neither the subscribers of the
+// topic `flags`, which the SDKs use, nor the callers of OFREP.
 async function audience(items) {
   const clients = new Set();
   let known = false,
@@ -197,14 +198,17 @@ async function audience(items) {
         complete &&= page?.complete && !page.next_page_token;
       }),
   );
-  const n = clients.size;
+  const n = clients.size,
+    hasFlags = items.some((x) => x.kind === "flag");
   return [
     known &&
+      (n > 0 || !hasFlags) &&
       verdict(
         n ? "good" : "idle",
         n ? `${plural(n, "client")} will get it.` : "No named client subscribes to it.",
         !complete && " Not all clients could be counted.",
       ),
+    hasFlags && verdict("idle", "Applications that evaluate flags get it, but are not counted."),
   ];
 }
 
@@ -265,6 +269,7 @@ export const warningOf = (done) =>
 export async function publishNow(items, said, undoable = true) {
   try {
     const done = await transact(items, items.some((x) => x.force) ? { force: true } : {});
+    await showWritten(done);
     note(warningOf(done) || (await said), undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
@@ -303,7 +308,9 @@ export async function switchOrReview(items, words) {
 // A rollout needs a flag to start from. Guards allow an unchanged copy, or one that is off.
 const lacksBase = (x) => x.kind === "flag" && x.to && !x.from;
 async function createBase(item) {
-  const value = item.inherited?.value ?? { ...item.to.value, state: "DISABLED" };
+  const value = item.inherited
+    ? (await get(urlOf("flag", item.key, item.environment, { stable: true }))).definition
+    : { ...item.to.value, state: "DISABLED" };
   const done = await transact([{ ...item, op: undefined, to: { value } }], {});
   item.from = { type: "json", value, version: done.items[0].version };
   if (!item.inherited) item.to = { ...item.to, value: { state: "ENABLED", ...item.to.value } };
@@ -552,6 +559,7 @@ export function review({
     if (!atField.hidden)
       return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
     const done = (await (write ?? send)(emergency.query(), reason()).catch(refused)) ?? {};
+    await showWritten(done);
     const version = total === 1 && done.items?.[0]?.version,
       timeline = address("timeline", { project: selectedProject()?.name });
     note(

@@ -69,6 +69,12 @@ export function placedFaults(e) {
   });
 }
 
+/**
+ * True if one of those errors is about a config's key, and not about its value.
+ * @type {(fault: {text: string}) => boolean}
+ */
+export const isAboutKey = ({ text }) => /^Key ".*": /s.test(text);
+
 /** @type {(e: any) => string[]} */
 export const faultsOf = (e) => placedFaults(e).map((x) => x.text);
 

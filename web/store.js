@@ -1,12 +1,13 @@
 // A live copy of the configs or flags of some environments. Each environment's own are read once;
 // inheritance is worked out here.
-import { get, peek, queryOf } from "./http.js";
+import { find, get, peek, queryOf } from "./http.js";
 import { grantedPrefixes } from "./rights.js";
 import { subscribe } from "./stream.js";
 
 const FIRST_PAGE = 200,
   PAGE = 1000;
 const POLL_MS = 5000;
+const REREAD_MAX = 20; // changes; the subscription brings those of a larger write
 const LIST_MAX = 50000; // of one environment, until the user asks for all
 
 // Browsers would resolve "." and ".." between slashes.
@@ -34,6 +35,18 @@ export function chainOf(known, name) {
   return chain;
 }
 
+/** @type {Set<Store>} those of the open view */
+const stores = new Set();
+
+/**
+ * Reads what this page has written, because a subscription can be seconds behind. It never fails.
+ * @param {{items?: {kind: string, key: string, environment: string}[], revision?: number}} done
+ */
+export async function showWritten({ items = [], revision }) {
+  if (!revision || items.length > REREAD_MAX) return;
+  await Promise.allSettled([...stores].flatMap((x) => items.map((y) => x.reread(y, revision))));
+}
+
 export class Store {
   /**
    * changed(keys) is called after changes; the keys are those that others have just changed. Only
@@ -48,6 +61,8 @@ export class Store {
     this.sources = new Map(); // by environment: {items, cursors, loading, more, error, ends}
     this.newest = new Map(); // the same, but with the sources that are replacing others
     view.onClose(() => this.newest.forEach((x) => this.end(x)));
+    stores.add(this);
+    view.onClose(() => stores.delete(this));
     view.every(POLL_MS, () => this.readParents());
   }
   // A subscription to an environment's own values does not report a change of its parent.
@@ -202,8 +217,10 @@ export class Store {
           { [kind === "flag" ? "flags" : "prefix"]: prefix, environment, own: true },
           revision,
           {
-            changes: (all) =>
-              all.forEach((x) => this.apply(source, normalized(kind, x, environment))),
+            changes: (all) => {
+              for (const x of all) this.apply(source, normalized(kind, x, environment));
+              source.heard = all.at(-1)?.revision;
+            },
             again: () => this.load(environment),
             state: (s) => this.connection(source, s === "live"),
           },
@@ -239,6 +256,17 @@ export class Store {
     else this.sources.set(name, source);
     this.newest.set(name, source);
     this.read(source);
+  }
+  // Once the subscription has reached the write, the answer could bring back a deleted key.
+  async reread({ kind, key, environment }, revision) {
+    const behind = () =>
+      [this.sources, this.newest]
+        .map((x) => x.get(environment))
+        .filter((x) => x && !(x.heard >= revision));
+    if (kind !== this.kind || !behind().length) return;
+    const now = await find(urlOf(kind, key, environment, { own: true, stable: true }));
+    const item = now ? normalized(kind, now, environment) : { key, revision, deleted: true };
+    for (const source of behind()) this.apply(source, item);
   }
   apply({ items, deleted, more, loading }, item) {
     if (!this.covers(item.key)) return;

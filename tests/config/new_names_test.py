@@ -41,6 +41,9 @@ class NewNamesTest(ProjectTest):
             for path in "txn", "txn?dry_run=true", "drafts":
                 self.refuses(words, "POST", path, changes, developer)
             self.refuses(words, "POST", "import?format=json&environment=dev", {name: "b"})
+            refused = self.root.expect(400, "POST", "import?format=yaml&environment=dev",
+                                       ('shop/fine: a\n"%s": b\n' % name).encode())
+            self.assertIn('key "%s": ' % name, json.loads(refused.text)["errors"][0]["detail"])
             self.refuses(words, "POST", "rename", {"from": "shop/other", "to": name})
         self.refuses(SLASH, "PUT", config("/a"), dict(value=1))
         for name in ("shop/a b", "shop/db/hosts", "shop/名前", "shop/住所", "shop-db/host",

@@ -61,6 +61,7 @@ async function follow(page, folder, password) {
   await page.getByRole("heading", { name: /tips/, level: 1 }).waitFor();
   await page.see("First steps is not finished.");
 
+  await page.see("add members, create a key for prod");
   await page.goto(page.url().split("#")[0]);
   await page.see("read cafe/menu/dish.of-the-day and cafe.tips.");
   await page.hit("Create a key");
@@ -108,6 +109,7 @@ async function follow(page, folder, password) {
     await inspectEveryLook(page, "first-steps", /^The program “app\S*” has the current value/);
   });
 
+  await page.see("add members, create a key for prod");
   await page.goto(page.url().split("#")[0]);
   await page.getByRole("heading", { name: "cafe", level: 1 }).waitFor();
   assert.equal(await page.getByText("First steps").count(), 0);

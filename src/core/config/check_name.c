@@ -216,8 +216,10 @@ static void check_config_put(struct validator *c, const struct kv_put *put)
     const char *why = is_object ? name_or_folder_error(name) : name_path_error(name);
     if (!why && !span_is(environment, MESH_ENVIRONMENT))
         why = twin_error(c, name);
+    /* An import has many keys, and only quotes make a space at the end of one visible. */
     if (why && !is_known(c, put->key, name, SPAN_NONE))
-        refuse(c, environment, name, why);
+        refuse(c, environment, name,
+               arena_format(c->scratch, "key \"%.*s\": %s", SPAN_ARG(name), why));
 }
 
 static bool covers_a_config(struct validator *c, struct span name)
