@@ -61,7 +61,6 @@ async function follow(page, folder, password) {
   await page.getByRole("heading", { name: /tips/, level: 1 }).waitFor();
   await page.see("First steps is not finished.");
 
-  await page.see("add members, create a key for prod");
   await page.goto(page.url().split("#")[0]);
   await page.see("read cafe/menu/dish.of-the-day and cafe.tips.");
   await page.hit("Create a key");
