@@ -87,11 +87,11 @@ export function membersCard(project, changed) {
         if (!member && members.some((x) => x.user === full))
           userField.refuse(`${typed} is a member already.`);
         return call("POST", path, { user: full, role: role.value }).catch((e) => {
-          if (member || e.code !== "user_not_found") throw e;
+          if (member || kind.value || e.code !== "user_not_found") throw e;
           newUser.hidden = !mayAll();
           userField.refuse(
             `There is no user ${typed}. ${mayAll() ? "Add one" : "Ask root to add one"} with ` +
-              "“New user”, under Users and roles. Single sign-on adds a user at the first sign-in.",
+              "“New user”, under Users and roles. Single sign-on adds users when they sign in.",
           );
         });
       },

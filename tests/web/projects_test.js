@@ -296,7 +296,7 @@ module.exports = {
     await page.hit("Add member");
     await page.enter("User", "nobody");
     await page.hit("Add");
-    await page.locator("dialog .problem", { hasText: "nobody" }).waitFor();
+    await page.see("There is no user nobody. Ask root to add one");
     await page.choose("Kind", "A group of single sign-on");
     await page.hit("Add");
     await page.locator("dialog .problem", { hasText: "group:oidc:nobody" }).waitFor();

@@ -20,7 +20,8 @@ module.exports = {
       (await app("POST", "/ofrep/v1/evaluate/flags/copied.a", { context: {} })).value;
     assert.strictEqual(await served(dev), true);
 
-    const page = await shop.open("developer", "#/flag?project=copied&name=copied.a&environment=dev");
+    const hash = "#/flag?project=copied&name=copied.a&environment=dev",
+      page = await shop.open("developer", hash);
     let hears = true;
     await page.routeWebSocket(/subscribe/, (socket) =>
       socket
