@@ -381,7 +381,8 @@ module.exports = {
     await page.getByRole("button", { name: "Undo" }).hover();
     await api("PUT", "flags/undone", { percentage: 5, kill: true });
     await page.hit("Undo");
-    await page.confirm("Publish");
+    await page.see("The diff now shows what you would replace.");
+    await page.hit("Publish");
     await page.see("The change is undone.");
     assert.deepStrictEqual(await stored("undone"), { percentage: 5 });
     await close(page);
