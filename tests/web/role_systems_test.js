@@ -75,6 +75,7 @@ module.exports = {
     assert.strictEqual(stored.updated_by, "oidc:ann");
 
     await join("viewer");
+    await page.visit("#/configs?project=sso"); // On a phone, an open config would cover the hint.
     await page.reload();
     await page.see("You can read this project, but not change it. Ask an owner (sso-owner).");
     await inspectEveryLook(page, "viewer", "Ask an owner");
