@@ -86,8 +86,9 @@ async function rollOutThroughGates(shop, change) {
     await page.hit("Skip ahead…");
     await page.hit("Skip ahead");
     await page.see(next);
+    // A wave that is still being filled would only skip to its next hosts.
+    await becomes(running, ["new", "new", "new"]);
   }
-  await becomes(running, ["new", "new", "new"]);
   await becomes(screen, running());
   await close(viewer);
   await close(page);

@@ -108,7 +108,8 @@ module.exports = {
     );
     const publish = (value) => shop.publish({ key: "sunk/limit", environment: "prod", value });
     await publish(1);
-    const words = `sink run hook --to http://127.0.0.1:${port} --set prefix=sunk/`;
+    const scope = "--set prefix=sunk/ --set flags=false",
+      words = `sink run hook --to http://127.0.0.1:${port} ${scope}`;
     const sink = run(binary, [...words.split(" "), "--set", `secret_file=${secret}`], {
       CONFMAN_ENDPOINT: members[1].url,
       CONFMAN_TOKEN: root.token,
