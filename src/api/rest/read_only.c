@@ -36,10 +36,11 @@ static const struct shape {
       "published_revision publish_at why earlier_authors approvals reviews conflicts items warning "
       "truncated reaches reaches_truncated batch changed unchanged added removed warnings plan "
       "missing_secrets key_holders rollout rolled_back rolls_out next_offset follows followed_by "
-      "by_environment shared_secrets",
+      "by_environment shared_secrets may",
       "updated_at", NULL, NULL, NULL },
     { ROUTE_SECRET, NULL,
-      "namespace path created_at_ms deleted_at_ms deletes_at_ms destroyed key_version restores",
+      "namespace path created_at_ms deleted_at_ms deletes_at_ms destroyed key_version restores "
+      "fields",
       "created_at_ms", NULL, "namespace", "secret" },
     { ROUTE_SECRET, "patch",
       "namespace path created_at_ms deleted_at_ms deletes_at_ms destroyed key_version restores",
