@@ -120,7 +120,7 @@ class RunSafetyTest(SecretsCase):
         self.rotate("newer")
         self.call("POST", "/v3/maintenance/alarm", dict(alarm, action="ACTIVATE"))
         try:
-            self.start(*options, "--timeout", "1")
+            self.start(*options, "--timeout", "1", "--spread", "0")
             self.await_line("start app - cached")
         finally:
             self.call("POST", "/v3/maintenance/alarm", dict(alarm, action="DEACTIVATE"))
