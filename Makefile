@@ -317,7 +317,7 @@ soak: all
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \
 		build/release/driver
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
-	@tests/run.sh heavy
+	@tests/run.sh sanitized
 	@tests/py tests/model/run.py --fresh 200
 	@tests/py tests/model/run.py --fresh 6 --large-size 3000
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak

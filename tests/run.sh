@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|compat|heavy|cover|conformance|qemu.
+# Runs one stage of tests for the Makefile: run.sh test|check|compat|sanitized|cover|conformance|qemu.
 # Each step leaves its log in build/STAGE, and the last line is "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
@@ -11,15 +11,10 @@ make="make -j$(nproc) --no-print-directory"
 # Tests of real servers mostly wait, so there are more workers than processors.
 pytest="tests/py -m pytest -q -n $(($(nproc) + 2)) --durations 10"
 priority=0
-# These suites generate load or start hundreds of processes, which is slow under the sanitizers.
-# `make check` runs them without sanitizers, and `make soak` with them.
-heavy=$(
-    printf 'tests/%s_test.py ' access/password_cache changes/large_change cli/docs \
-        cluster/init_join cluster/production cluster/recipes cluster/runbooks cluster/setup_guards \
-        consul/consul_timeout pipeline/fairness pipeline/write_turns projects/matrix \
-        regions/region_faults regions/region_join regions/region_standby storage/full_disk \
-        storage/init_restore storage/log_growth
-)
+# `make check` also runs these under AddressSanitizer: random operations of every feature, requests
+# at the limits of buffers, and streams that end at any time. `make soak` runs all suites that way.
+sanitized="tests/model/model_test.py::test_seed tests/pipeline/sequence_test.py
+    tests/pipeline/boundary_test.py tests/pipeline/pipeline_test.py tests/etcd tests/delivery"
 
 totals() {
     for folder; do
@@ -138,34 +133,31 @@ check_last_release() {
     fi
 }
 
+# Steps that mostly wait run beside builds and analyses, which take the processor time that is left.
 stage_check() {
     export WERROR=-Werror
-    step build_asan $make MODE=asan build/asan/confman build/asan/driver || return
+    quick="CONFMAN_BIN=build/quick/confman CONFMAN_DRIVER=build/quick/driver"
     step build_tools $make build/release/linear build/release/subscribers || return
     step build_quick $make MODE=quick build/quick/confman build/quick/driver || return
-    # The cluster and browser tests mostly wait, so they come first, beside the builds and analyses.
     {
         priority=10
-        step build $make confman libconfman
-        step build_tsan $make MODE=tsan build/tsan/confman
+        step build $make confman libconfman &&
+            step build_asan $make MODE=asan build/asan/confman build/asan/driver
     } &
     builds=$!
-    analyses &
-    {
-        in_memory step heavy env CONFMAN_NETWORK_THREADS=2 CONFMAN_BIN=build/quick/confman \
-            CONFMAN_DRIVER=build/quick/driver $pytest $heavy
-        others=$(printf -- '--ignore %s ' $heavy)
-        # This test of `make test` starts no server.
-        others="$others --deselect tests/model/model_test.py::test_every_operation_is_drawn"
-        in_memory step sanitized tests/sanitized.sh asan $pytest -n $(($(nproc) + 3)) $others
-    } &
-    step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web
-    wait "$builds"
-    check_last_release &
-    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
-        tests/delivery/client_test.py
-    in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
-    in_memory step sdk tests/sdk/run.sh
+    step browser env $quick tests/py -m pytest -q tests/web &
+    in_memory step black_box env $quick CONFMAN_NETWORK_THREADS=2 $pytest -n $(($(nproc) + 3)) \
+        -m 'check and not soak'
+    check_last_release
+    if wait "$builds"; then
+        in_memory step sdk tests/sdk/run.sh &
+        analyses &
+        step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
+            tests/delivery/client_test.py
+        in_memory step sanitized tests/sanitized.sh asan $pytest -n 3 $sanitized
+        step build_tsan $make MODE=tsan build/tsan/confman &&
+            in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
+    fi
     wait
 }
 
@@ -177,9 +169,9 @@ stage_compat() {
     done
 }
 
-stage_heavy() {
+stage_sanitized() {
     step build_asan $make MODE=asan build/asan/confman build/asan/driver &&
-        in_memory step sanitized tests/sanitized.sh asan $pytest $heavy
+        in_memory step sanitized tests/sanitized.sh asan $pytest
 }
 
 # A failed test does not prevent the table. tests/cover/counters.c says where the counts go.
@@ -244,7 +236,7 @@ totals)
     shift
     totals "$@"
     ;;
-test | check | compat | heavy | cover | conformance | qemu)
+test | check | compat | sanitized | cover | conformance | qemu)
     logs=build/$stage
     rm -rf "$logs"
     mkdir -p "$logs"
@@ -254,7 +246,7 @@ test | check | compat | heavy | cover | conformance | qemu)
     totals "$logs"
     ;;
 *)
-    echo "usage: tests/run.sh test|check|compat|heavy|cover|conformance|qemu|totals" >&2
+    echo "usage: tests/run.sh test|check|compat|sanitized|cover|conformance|qemu|totals" >&2
     exit 2
     ;;
 esac
