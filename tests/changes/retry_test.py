@@ -35,6 +35,14 @@ def test_a_write_is_applied_once() -> None:
         assert send(members[0], "other", "drafts", dict(changes=[CHANGE])) == "applied"
 
 
+def test_attempts_that_lose_to_other_writers_are_applied_once() -> None:
+    with Node() as node, ThreadPoolExecutor(32) as pool:
+        keys = [str(i // 4) for i in range(200)]
+        codes = list(pool.map(lambda k: send(node, k, "drafts", dict(changes=[CHANGE])), keys))
+        assert sorted(k for k, code in zip(keys, codes) if code == "applied") == sorted(set(keys))
+        assert len(node.rest.get("drafts?page_size=1000")["items"]) == 50
+
+
 def test_receipts_are_in_a_checkpoint() -> None:
     changes = [dict(CHANGE, if_version=0)]
     with Node(args=("--checkpoint-log-bytes", "1048576")) as node:

@@ -52,6 +52,7 @@ class RulesTest(ProjectTest):
         answers = [api.ask("PUT", path, flag(x)) for x in ("plan ", ["\tplan", 1])]
         answers += [self.root.ask("POST", "txn?environment=dev", dict(changes=[x])) for x in (
             dict(kind="flag", key="shop.padded", value=flag("plan ")),
+            dict(kind="flag", key="shop.padded", value=flag("plan\u00a0")),
             dict(kind="segment", key="shop.padded", value=dict(condition=rule)),
             dict(kind="flagset", value={"$evaluators": {"padded": rule}}))]
         for answer in answers:

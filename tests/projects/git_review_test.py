@@ -146,6 +146,12 @@ class GitReviewTest(Case):
 
 
 class PipelineTest(Case):
+    def test_an_apply_with_an_idempotency_key_can_be_repeated(self):
+        ci = Team(self.root, "again").rest["ci"]
+        first, second = (ci.ask("POST", "apply?as=draft", files("again", dev=1, prod=1),
+                                headers={"idempotency-key": "k"}) for _ in range(2))
+        self.assertEqual(second.json.get("draft"), first.json["draft"])
+
     def test_dev_does_not_wait_for_prod(self):
         ci = self.shop.rest["ci"]
         body = files("shop", dev=1, prod=1)

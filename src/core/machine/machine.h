@@ -260,6 +260,9 @@ struct request {
     /* True if a client wrote this request itself. Such a request is allowed less than one that the
      * server has planned. The log omits this field, so it is authorized before it is proposed. */
     bool plain;
+    /* True if this write only prepares the one that the caller has asked for, so that it must not
+     * take the caller's `id`. The log omits this field too. */
+    bool prepares;
     struct request_reserve reserve;
     struct span author; /* who asks; "" unknown */
     /* author was proven to be, as of this revision of auth; 0: it was not; REQUEST_BY_NODE */

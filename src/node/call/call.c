@@ -755,6 +755,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
      * may itself have revoked the credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
     call->current |= reply->err == ERR_OK;
+    call->written |= reply->err == ERR_OK && (reply->type != REQUEST_TXN || reply->txn.succeeded);
     call_note_exceeded_quota(call, reply->exceeded);
     if (call->caller.reach)
         auth_reconcile_on_reply(call, reply);

@@ -86,6 +86,7 @@ struct call {
     bool input_over;
     bool asked;    /* a request message has been received */
     bool proposed; /* a write was submitted and may still be committed */
+    bool written;  /* one of its writes was applied, and its conditions held */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     struct call_nest *nest;   /* NULL unless the handler makes requests of its own */
     struct call_audit *audit; /* private to node/audit; in the arena, and may be NULL */

@@ -76,7 +76,7 @@ static bool remove_expired_key(struct project_call *c, bool is_taken)
         account_plan_write(c->request.call->node, &removal, &a, k->account->mod_revision,
                            account_is_public(&a) ? NULL : goal);
     r.auth_revision = REQUEST_BY_NODE;
-    c->makes_room = true;
+    r.prepares = c->makes_room = true;
     call_commit(&c->request, &r);
     return true;
 }

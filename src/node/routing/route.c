@@ -690,11 +690,13 @@ static bool prepares_keys(const struct call *call, const struct request *r)
  * applied with that id.
  *
  * Of a change in parts, only the last carries the id, so that a retry can finish the change. The
- * earlier writes of a planned change are such parts or have failed, so a known id is a retry's. */
+ * earlier writes of a planned change are such parts or have failed, so a known id is a retry's. A
+ * call that nests others, such as an apply, has no last write, and repeating it finishes it. */
 static void attach_request_id(struct routing_call_state *x, struct request *r)
 {
     const struct change_set *c = change_of(x->call);
-    if (x->has_id && (c && c->planner ? !c->n_left : !(x->proposed && earlier_attempt(x))))
+    bool is_due = c && c->planner ? !c->n_left : !(x->call->written && earlier_attempt(x));
+    if (x->has_id && is_due && !x->call->nest)
         r->id = x->id;
     x->proposed = true;
 }
@@ -713,7 +715,7 @@ static size_t count_deletions_in_later_parts(const struct call *call, const stru
  * after a partial failure would be rejected as a duplicate. */
 static void attach_id_if_final(struct routing_call_state *x, struct request *r)
 {
-    if (!auth_reconcile_is_partial(x->call) && !prepares_keys(x->call, r))
+    if (!r->prepares && !auth_reconcile_is_partial(x->call) && !prepares_keys(x->call, r))
         attach_request_id(x, r);
 }
 

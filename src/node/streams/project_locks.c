@@ -166,7 +166,8 @@ static enum err get_lock(struct lock_call *c)
 static enum err grant(struct lock_call *c, int64_t *lease, int64_t ttl_s)
 {
     c->granting = lease;
-    return commit(c, (struct request){ .type = REQUEST_LEASE_GRANT, .lease.ttl_s = ttl_s });
+    return commit(
+        c, (struct request){ .type = REQUEST_LEASE_GRANT, .prepares = true, .lease.ttl_s = ttl_s });
 }
 
 static struct kv_compare unchanged(struct span key, const struct kv_version *v)

@@ -692,7 +692,7 @@ static void write_status(struct jsonw *w, const struct secret_answer *a)
     jsonw_put_texts(w, "keys", a->names, a->n_names);
 }
 
-static void write_types(struct jsonw *w, const struct jdoc *object, struct arena *arena)
+static void write_types(struct jsonw *w, const struct jdoc *object)
 {
     static const char *const types[] = { [JDOC_NULL] = "null",
                                          [JDOC_BOOL] = "boolean",
@@ -702,9 +702,9 @@ static void write_types(struct jsonw *w, const struct jdoc *object, struct arena
     jsonw_object(w);
     for (uint32_t i = 0; i < object->n; i++) {
         const struct jdoc *x = &object->items[i];
-        jsonw_name(w, arena_text(arena, x->name));
+        jsonw_key(w, x->name);
         if (x->type == JDOC_OBJECT)
-            write_types(w, x, arena);
+            write_types(w, x);
         else
             jsonw_text(w, span_text(types[x->type]));
     }
@@ -719,7 +719,7 @@ static void write_fields(struct jsonw *w, struct span data)
     arena_open(&scratch, w->out->alloc);
     if (jdoc_read(data, &scratch, &object, &fault) == ERR_OK && jdoc_is(object, JDOC_OBJECT)) {
         jsonw_name(w, "fields");
-        write_types(w, object, &scratch);
+        write_types(w, object);
     }
     arena_close(&scratch);
 }

@@ -1,6 +1,7 @@
 /* Completes the planned write of a flag from the flag that is in effect. */
 #include "core/config/change/flag_write.h"
 #include "base/format.h"
+#include "base/name.h"
 #include "base/text.h"
 #include "core/config/change/flag_hash.h"
 #include "core/config/config_int.h"
@@ -86,11 +87,6 @@ static void note_off_variant(struct change_set *c, struct span key, struct span 
 
 /* ---- attributes ---- */
 
-static bool is_padded(struct span s)
-{
-    return s.len && (s.data[0] <= ' ' || s.data[s.len - 1] <= ' ');
-}
-
 /* Appends each padded attribute that a rule reads, as the name of a struct fval_member. */
 static void find_padded(const struct fval *v, struct buf *out)
 {
@@ -99,7 +95,7 @@ static void find_padded(const struct fval *v, struct buf *out)
     if (name && name->type == FVAL_LIST && name->n)
         name = &name->items[0];
     struct fval_member found = { .name = name ? fval_span(name) : SPAN_NONE };
-    if (is_padded(found.name))
+    if (name_error(found.name))
         buf_put(out, &found, sizeof(found));
     for (uint32_t i = 0; v->type >= FVAL_LIST && i < v->n; i++)
         find_padded(v->type == FVAL_LIST ? &v->items[i] : &v->members[i].value, out);
