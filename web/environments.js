@@ -63,13 +63,16 @@ export function readable(known, kind, view) {
 }
 
 /**
- * The one in the address, else the one used last, else the last of names.
+ * The one in the address, else the one used last, else the first. Production must be asked for,
+ * unless there is no other.
  * @returns {string}
  */
 export function currentEnvironment(view, names) {
   const asked = view.get("environment"),
     kept = localStorage.getItem(KEPT);
-  if (!names.includes(asked)) return names.includes(kept) ? kept : names.at(-1);
+  const isSafe = (x) => names.includes(x) && !isLive(view.project, x);
+  if (!names.includes(asked))
+    return [kept, ...(view.project?.environments ?? []), ...names].find(isSafe) ?? names.at(-1);
   localStorage.setItem(KEPT, asked);
   return asked;
 }

@@ -1,6 +1,7 @@
 // The guide on root's overview, from a cluster without a project to an application that has a
 // config. The server's answers check off its steps.
 import { h, button, complain, copyButton, icon, note } from "./dom.js";
+import { isLive } from "./environments.js";
 import { health, onHealth } from "./health.js";
 import { call, onSession, peek, queryOf, who } from "./http.js";
 import {
@@ -38,9 +39,17 @@ const STARTS = [
 /**
  * The keys that the guide has created, by PROJECT/NAME. They are never written to the browser's
  * storage, so a reload forgets them.
- * @type {Map<string, string>}
+ * @type {Map<string, {token: string, created?: number}>}
  */
 const tokens = new Map();
+/** @type {(project: string | undefined, key: any) => string | undefined} */
+function tokenOf(project, key) {
+  const kept = tokens.get(`${project}/${key.name}`);
+  if (!kept) return undefined;
+  // A key that is rotated or made again keeps its name, but has another time.
+  kept.created = kept.created ?? key.created_at_ms;
+  return kept.created === key.created_at_ms ? kept.token : undefined;
+}
 onSession((/** @type {any} */ now, /** @type {any} */ before) => {
   if (before.user && now.user !== before.user) tokens.clear();
 });
@@ -89,10 +98,14 @@ async function clientWith(key, environment) {
 async function readProgress(name) {
   /** @type {import("./scope.js").Project} */
   const project = await need(projectPath(name));
-  const config = await newest("config", `${name}/`, project.environments);
+  // A later change in production must not move the guide there.
+  const safe = project.environments.filter((x) => !isLive(project, x));
+  const config =
+    (await newest("config", `${name}/`, safe)) ??
+    (await newest("config", `${name}/`, project.environments));
   const environment =
     project.environments.find((x) => x === config?.environment) ??
-    project.environments.find((x) => !project.reviewed.includes(x)) ??
+    safe[0] ??
     project.environments[0];
   const [flag, client, trust] = await Promise.all([
     newest("flag", `${name}.`, [environment]),
@@ -146,7 +159,7 @@ export function firstSteps(view) {
     let name = environment;
     for (let n = 2; project.keys?.some((x) => x.name === name); n++) name = `${environment}-${n}`;
     const made = await call("POST", `${projectPath(project.name)}/keys`, { name, environment });
-    tokens.set(`${project.name}/${name}`, made.key);
+    tokens.set(`${project.name}/${name}`, { token: made.key });
     await read();
   }
 
@@ -174,7 +187,7 @@ export function firstSteps(view) {
     const keys = (project?.keys ?? []).filter(
       (x) => x.role === "app" && x.environment === environment,
     );
-    const known = keys.map((x) => tokens.get(`${project?.name}/${x.name}`)).find(Boolean);
+    const known = keys.map((x) => tokenOf(project?.name, x)).find(Boolean);
     const token = known ?? (who().authentication ? "PASTE_YOUR_KEY_HERE" : undefined);
     const connection = { endpoints: endpoints(), ca, token };
     /** @type {(text: string, act: () => Promise<any>) => HTMLElement} */

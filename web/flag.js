@@ -144,7 +144,9 @@ export async function flag(view) {
     if (!(await followSwitch().then(() => true, complain))) return;
     if (!unsaved(id) || !definition()) return;
     const words = now() ? describeChange(now().value, definition()).join(", ") : "";
-    const items = [{ ...item(definition()), rebased }];
+    // The review names the version that the edit began with, so that it shows a conflict.
+    const from = base?.environment === environment ? base : undefined,
+      items = [{ ...item(definition()), from, rebased }];
     // The server compares only the environment's own version.
     const check = () => {
       if (!items[0].from && !same(items[0].inherited?.value, item(null).inherited?.value))

@@ -13,7 +13,7 @@ import {
   splitOf,
   toneOf,
 } from "./flag_model.js";
-import { call } from "./http.js";
+import { inquire } from "./http.js";
 import { card, hint, input, padded, redraw } from "./parts.js";
 import { urlOf } from "./store.js";
 import { parse, same, syntaxFaults } from "./value.js";
@@ -183,7 +183,7 @@ export function trial(name, environment, lookUp, mark) {
     const parts = (groupsOf(when) || []).map((rows) => conditionOf([rows]));
     if (parts.length < 2) return when;
     const probe = probeOf({ targeting: { if: parts.flatMap((x) => [{ "!": [x] }, null]) } });
-    return parts[(await call("POST", url, { context: context(), definition: probe })).variant];
+    return parts[(await inquire(url, { context: context(), definition: probe })).variant];
   }
   async function run() {
     if (!isFlag(definition)) return;
@@ -192,7 +192,7 @@ export function trial(name, environment, lookUp, mark) {
       url = urlOf("flag", name, environment).replace("?", ":explain?");
     try {
       const [answer, probe] = await Promise.all(
-        [d, probeOf(d)].map((x) => call("POST", url, { context: context(), definition: x })),
+        [d, probeOf(d)].map((x) => inquire(url, { context: context(), definition: x })),
       );
       const passed = probe.variant === "rest" ? Infinity : Number(probe.variant) || 0;
       const unmet = await Promise.all(
@@ -209,7 +209,7 @@ export function trial(name, environment, lookUp, mark) {
       const published =
         /** @type {any} */ (e).status === 403 &&
         !isEdited &&
-        (await call("POST", url, { context: context() }).catch(() => null));
+        (await inquire(url, { context: context() }).catch(() => null));
       if (mine !== asked) return;
       mark("none");
       if (published)

@@ -136,6 +136,12 @@ export async function call(method, path, body, headers) {
   }
 }
 
+/**
+ * Sends a POST that changes nothing.
+ * @type {(path: string, body: any) => Promise<any>}
+ */
+export const inquire = (path, body) => signedIn("POST", path, body);
+
 // Whoever is asked to sign in, and does, gets the answer they were after.
 async function signedIn(method, path, body, headers) {
   for (let tries = 0; ; tries++) {

@@ -1,7 +1,7 @@
 // Promotion: the differences between two environments, of which the user ticks some to copy.
 import { h, count, dialog, explain, field, orStay, plural, refill } from "./dom.js";
 import { copySharedSegments } from "./flag_segments.js";
-import { call, queryOf } from "./http.js";
+import { call, inquire, queryOf } from "./http.js";
 import { checkbox, cut, hint, select, table } from "./parts.js";
 import { review, withFaults } from "./publish.js";
 import { worded } from "./refusal.js";
@@ -115,7 +115,7 @@ export function promote({ view: { project }, names, shown = [], configs, flags }
     ticked = new Set();
     refill(place, hint("Comparing…"));
     try {
-      let found = await request(ends(), {});
+      let found = await inquire("/v1/promote", ends());
       if (found.changed > found.items.length && (configs || flags))
         found = await request({ ...ends(), configs, flags, prune: true }, PLAN);
       if (asked === pair()) refill(place, differences(found));

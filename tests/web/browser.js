@@ -104,7 +104,7 @@ async function open(hash, { cookie, ...options } = {}, base = BASE) {
   page.wrong = [];
   addActions(page);
   opened.push(page);
-  page.on("pageerror", (e) => page.wrong.push(e.stack));
+  page.on("pageerror", (e) => page.wrong.push(e.stack || e.message));
   page.on("console", (m) => {
     if (m.type() === "error" && !/status of (400|401|403|404|409|410|412|422)/.test(m.text()))
       page.wrong.push(m.text());

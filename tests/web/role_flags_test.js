@@ -82,6 +82,35 @@ module.exports = {
     await close(developer);
   },
 
+  async role_flags_open_outside_production_and_a_review_shows_a_conflict() {
+    const shop = await project("raced");
+    const rule = (plan) => ({ if: [{ "==": [{ var: "plan" }, plan] }, "on"] });
+    const put = (plan) =>
+      shop.as.approver("POST", "txn", [
+        {
+          kind: "flag",
+          key: "raced.a",
+          environment: "dev",
+          value: { ...ON_OFF, targeting: rule(plan) },
+        },
+      ]);
+    await put("pro");
+    await shop.publish({ kind: "flag", key: "raced.a", environment: "prod", value: ON_OFF });
+    const page = await shop.open("developer", "#/flag?project=raced&name=raced.a&environment=prod");
+    await page.getByRole("switch", { name: "raced.a in prod" }).waitFor();
+    await page.visit("#/flag?project=raced&name=raced.a");
+    await page.getByRole("switch", { name: "raced.a in dev" }).waitFor();
+
+    await page.enter("Attribute", "tier");
+    await put("team");
+    await page.see("while you were editing");
+    await page.getByRole("button", { name: /^Review/ }).click();
+    const review = page.getByRole("dialog");
+    await review.getByText("raced-approver published version 2").waitFor();
+    assert.doesNotMatch(await review.innerText(), /passes all checks/);
+    await close(page);
+  },
+
   async role_flags_with_a_shared_segment_reach_a_reviewed_environment() {
     const shop = await project("crewed");
     const crew = { in: [{ var: "targetingKey" }, ["ann"]] },
