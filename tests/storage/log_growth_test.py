@@ -114,7 +114,8 @@ class LogGrowth(unittest.TestCase):
         self.assertLess(node.rest.ask("DELETE", "keys/k").status, 300)
         revision = json.loads(node.rest.ask("GET", "status").body)["revision"]
         subprocess.run([confman_bin(), "compact", str(revision), "--physical",
-                        "--endpoint", node.endpoint], check=True, timeout=SECONDS)
+                        "--timeout", str(SECONDS), "--endpoint", node.endpoint],
+                       check=True, timeout=SECONDS)
         wait_until(lambda: node.put("again", 1) == 201, SECONDS, "writes resume")
         node.kill()
         node.start()
