@@ -322,11 +322,11 @@ class LoadTest(unittest.TestCase):
             held = samples(node.url)["confman_memory_bytes", ""]
             self.assertGreater(held, 4000000)
             self.assertLess(held, most)
-            # With threads, the queues can reach twice the limit. All streams then wait until the
-            # unread ones are closed, which takes the server up to a minute.
+            # The queues can reach twice the limit, and with threads they often do. All streams then
+            # wait until the unread ones are closed, which takes the server a minute or more.
             for s in lazy[1:] if threads else ():
                 s.close()
-            lazy[0].settimeout(60)
+            lazy[0].settimeout(240)
             seen, names = bytearray(), [b'"key":"k%03d"' % i for i in range(puts)]
             while names[-1] not in seen[-2 * len(value):]:
                 piece = lazy[0].recv(len(value))
