@@ -324,7 +324,7 @@ soak: all
 	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
 		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \
 		GUARD_SEEDS=$${GUARD_SEEDS:-$$s-$$((s + 19))} GUARD_STEPS=$${GUARD_STEPS:-2000} \
-		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 \
+		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 -m soak \
 		tests/pipeline/sequence_test.py tests/changes/guard_property_test.py tests/cluster/mixed_test.py
 	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
 	@s=$$(date +%s); for seed in $$s $$((s + 1)); do tests/sanitized.sh asan tests/py \

@@ -15,6 +15,8 @@ priority=0
 # at the limits of buffers, and streams that end at any time. `make soak` runs all suites that way.
 sanitized="tests/model/model_test.py::test_seed tests/pipeline/sequence_test.py
     tests/pipeline/boundary_test.py tests/pipeline/pipeline_test.py tests/etcd tests/delivery"
+# The browser tests of `make check`, by the starts of their names. `make conformance` runs all.
+pages="role_ job_ first_steps views_light"
 
 totals() {
     for folder; do
@@ -145,7 +147,7 @@ stage_check() {
             step build_asan $make MODE=asan build/asan/confman build/asan/driver
     } &
     builds=$!
-    step browser env $quick tests/py -m pytest -q tests/web &
+    step browser env $quick PAGE_TESTS="$pages" tests/py -m pytest -q tests/web &
     in_memory step black_box env $quick CONFMAN_NETWORK_THREADS=2 $pytest -n $(($(nproc) + 3)) \
         -m 'check and not soak'
     check_last_release
@@ -155,8 +157,6 @@ stage_check() {
         step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
             tests/delivery/client_test.py
         in_memory step sanitized tests/sanitized.sh asan $pytest -n 3 $sanitized
-        step build_tsan $make MODE=tsan build/tsan/confman &&
-            in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
     fi
     wait
 }
@@ -172,6 +172,8 @@ stage_compat() {
 stage_sanitized() {
     step build_asan $make MODE=asan build/asan/confman build/asan/driver &&
         in_memory step sanitized tests/sanitized.sh asan $pytest
+    step build_tsan $make MODE=tsan build/tsan/confman &&
+        in_memory step races tests/sanitized.sh tsan $pytest -n 2 -m races
 }
 
 # A failed test does not prevent the table. tests/cover/counters.c says where the counts go.
@@ -213,6 +215,7 @@ stage_conformance() {
         secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do
         step "${suite#*/}" $serial "tests/$suite.py"
     done
+    step browser $serial tests/web
     step systemd_units $serial tests/cluster/systemd_units.py
     step mesh $serial tests/mesh
     step schema tests/schema/run

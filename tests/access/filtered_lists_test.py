@@ -314,7 +314,7 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
             self.ask("rest", "PUT", f"/v1/flags/own-large{i}", large, root)
         self.evaluate_all(part, 413)
 
-    @pytest.mark.check
+    @pytest.mark.soak
     def test_many_consul_keys(self):
         self.ask("consul", "PUT", "/v1/kv/teams/own", b"1")
         for i in range(100000 // 64 + 1):

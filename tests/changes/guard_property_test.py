@@ -44,7 +44,7 @@ def play(seed, counts):
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 def test_guards_and_grants_hold():
     seeds, counts = parse_seeds(SEEDS), collections.Counter()
     for seed in seeds:

@@ -26,7 +26,7 @@ from lib.mesh_kit import seal_options
 from lib.node import confman_only, wait_until
 from lib.protocols import add_listeners, resolve
 
-pytestmark = [pytest.mark.cluster, pytest.mark.check, pytest.mark.races]
+pytestmark = [pytest.mark.cluster, pytest.mark.soak, pytest.mark.races]
 
 ROUNDS = int(os.environ.get("MIXED_ROUNDS", "1"))
 PATIENCE_S = 240

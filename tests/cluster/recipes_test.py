@@ -95,7 +95,7 @@ def server(host: Host, line: str) -> Iterator[None]:
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 class Recipes(unittest.TestCase):
     @isolated
     def test_by_the_manual(self) -> None:

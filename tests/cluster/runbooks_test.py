@@ -37,7 +37,7 @@ def retry(machine, *words):
     return done.stdout
 
 
-@pytest.mark.check
+@pytest.mark.soak
 @confman_only
 class Runbooks(unittest.TestCase):
     def machines(self, *names):

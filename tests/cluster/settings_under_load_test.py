@@ -51,6 +51,7 @@ class Writer(threading.Thread):
         self.join()
 
 
+@pytest.mark.soak
 @confman_only
 class UnderLoadTest(LiveCase):
     def setUp(self) -> None:

@@ -34,7 +34,7 @@ def without_fillers(body: bytes) -> Any:
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 @pytest.mark.races
 class ConsulLargeListTest(unittest.TestCase):
     def start(self, *args: str) -> None:

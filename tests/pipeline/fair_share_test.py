@@ -53,7 +53,7 @@ class TablesTest(DiscoveryTest):
                               token)[0] for i, token in enumerate((busy, busy, busy, other))]
         self.assertEqual(statuses, [200, 200, 500, 200])
 
-    @pytest.mark.check
+    @pytest.mark.soak
     def test_revoked_tokens(self) -> None:
         self.put_raw({"confman/revoked/%064x" % i: 2 ** 43 for i in range(65536 - 256)})
         busy, other = self.add_users("unused/")

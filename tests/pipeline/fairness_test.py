@@ -209,7 +209,7 @@ def test_costly_transactions_do_not_fill_the_log_ahead_of_another_write():
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 def test_a_backlog_of_costly_entries_is_applied_in_many_iterations():
     batches, count = "confman_apply_seconds_count", 60
     with Cluster(3) as cluster:
@@ -255,7 +255,7 @@ def test_hosts_take_turns_for_the_worker_threads():
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 def test_a_users_vault_tokens_share_one_turn_whatever_their_names():
     with contextlib.closing(Confman()) as root, contextlib.ExitStack() as stack:
         root.write("sys/mounts/transit", type="transit")
@@ -385,14 +385,14 @@ class WithNetworkThreads(Fairness):
     threads = 2
 
 
-@pytest.mark.check
+@pytest.mark.soak
 class AtAFollower(Fairness):
     """Here the requests wait for a read index, which releases them all at once."""
     members = 3
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 class UnderAFlood(unittest.TestCase):
     """Several clients keep sending requests that each take longer than an iteration's share."""
 

@@ -108,7 +108,7 @@ class LargeResponseTest(DiscoveryTest):
                                  (watch["watch_id"], watch["prev_kv"] and n > 0))
                 self.assertTrue(event["kv"]["value"] == b64(value))
 
-    @pytest.mark.check
+    @pytest.mark.soak
     def test_a_large_change_reaches_many_streams_over_several_iterations(self):
         streams = []
         for path in (8 * ["watch?prefix=a", "watch?key=a"] +

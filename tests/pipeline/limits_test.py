@@ -282,7 +282,7 @@ class LoadTest(unittest.TestCase):
             self.assertGreater(len(ask(some)), 9500000)
             self.assertEqual(samples(node.url)["confman_answers_refused_total", ""], 2)
 
-    @pytest.mark.check
+    @pytest.mark.soak
     def test_many_who_do_not_read(self):
         """Each stream may hold watch-queue-bytes, all together queue-bytes-max and a message each;
         and whoever reads on misses nothing."""

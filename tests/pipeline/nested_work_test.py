@@ -201,6 +201,7 @@ class RequestBudget(ServerTest):
             last = self.must("GET", route + "?prefix=page/&page_token=" + first["next_page_token"])
             self.assertEqual((len(first["items"]), len(last.json["items"])), (16, 2))
 
+    @pytest.mark.soak
     def test_parsing_the_configs_that_refer_to_a_changed_one_is_limited(self):
         self.must("PUT", "/v1/config/target", dict(value=1))
         for i in range(18):

@@ -97,10 +97,12 @@ class ToolsTest(unittest.TestCase):
         add_samples(self.node)
         self.tool("python", HERE + "/fuzz.py", self.node.url, "examples")
 
+    @pytest.mark.soak
     def test_schemathesis_finds_no_mismatch_or_server_error(self):
         add_samples(self.node)
         self.tool("python", HERE + "/fuzz.py", self.node.url, EXAMPLES, SEED)
 
+    @pytest.mark.soak
     def test_a_generated_client_writes_and_reads_a_config(self):
         with open(os.path.join(self.node.folder, "client.yaml"), "w", encoding="ascii") as f:
             f.write("post_hooks: []\n")     # Formatting the code would only take time.

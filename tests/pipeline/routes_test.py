@@ -417,6 +417,7 @@ class Routes(RowSender, unittest.TestCase):
         self.report("not caught up")
         self.assertEqual(resolve_all(new, DNS_OWN), [("SERVFAIL", 0)] * len(routes.DNS))
 
+    @pytest.mark.soak
     def test_without_a_quorum(self):
         prepared = [(one, self.prepare(one)) for one in ROWS]
         for other in self.cluster.running():

@@ -33,7 +33,7 @@ def test_short():
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", parse_seeds(SEEDS))
 def test_long(seed):
     Run(seed, FAMILIES).play(STEPS)

@@ -306,6 +306,7 @@ def test_a_member_that_misses_its_turns_gives_up_before_its_last_attempt(cluster
     assert leader.metrics()["confman_write_turns_expired_total"] - before < 20
 
 
+@pytest.mark.soak
 def test_a_follower_that_delays_nobody_needs_no_pause_between_turns(cluster: Cluster) -> None:
     slow, count, round_trips = cluster.followers()[0], 8, 0
     cluster.delay([slow.number], 280)

@@ -127,7 +127,7 @@ class SlowCheckpoint(unittest.TestCase):
             await_metric([member], "confman_nospace", 0)
 
 
-@pytest.mark.check
+@pytest.mark.soak
 @confman_only
 class FullDisks(unittest.TestCase):
     def start(self):

@@ -122,7 +122,7 @@ class LogGrowth(unittest.TestCase):
         self.assertEqual([node.rest.ask("GET", "keys/" + key).status
                           for key in ("kept", "k", "again")], [200, 404, 200])
 
-    @pytest.mark.check
+    @pytest.mark.soak
     @isolated
     def test_a_disk_that_is_full_of_log_is_freed(self):
         node, _ = self.node_on_small_disk("200m")
@@ -134,7 +134,7 @@ class LogGrowth(unittest.TestCase):
             wait_until(lambda: node.log_left_bytes() >= 16 * MIB, SECONDS, "the spare is ready")
             self.delete_and_recover(node)
 
-    @pytest.mark.check
+    @pytest.mark.soak
     @isolated
     def test_the_spare_makes_way_for_the_checkpoint(self):
         node, disk = self.node_on_small_disk("600m")
@@ -149,7 +149,7 @@ class LogGrowth(unittest.TestCase):
             wait_until(lambda: node.put("k", 1) == 507, SECONDS, "the disk is full")
             self.delete_and_recover(node)
 
-    @pytest.mark.check
+    @pytest.mark.soak
     @isolated
     def test_deletes_continue_while_the_old_log_can_be_freed(self):
         node, disk = self.node_on_small_disk("600m")
@@ -165,7 +165,7 @@ class LogGrowth(unittest.TestCase):
                            == 200, SECONDS, "the delete is accepted")
             self.assertEqual(node.put("k", 1), 507)
 
-    @pytest.mark.check
+    @pytest.mark.soak
     @isolated
     def test_the_reserve_fits_into_small_segments(self):
         """Frequent writes stop while the log still has space for switching a flag off."""
