@@ -90,7 +90,8 @@ def register_before_a_checkpoint(cluster: Cluster, name: str) -> Attempt:
 
 
 @confman_only
-@pytest.mark.parametrize("attempt", [register_without_replies, register_before_a_checkpoint])
+@pytest.mark.parametrize("attempt", [
+    register_without_replies, pytest.param(register_before_a_checkpoint, marks=pytest.mark.soak)])
 def test_an_applied_registration_is_not_refused(
         cluster: Cluster, attempt: Callable[[Cluster, str], Attempt]) -> None:
     names = ("new%d" % i for i in itertools.count())

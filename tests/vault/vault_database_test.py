@@ -277,6 +277,7 @@ def test_databases_that_hang_delay_no_rotation_or_account_of_another(root, db):
         assert root.node.rest.using(token=root.token).metric(FAILURES) == failures == 0
 
 
+@pytest.mark.soak
 @pytest.mark.cluster
 def test_a_full_disk_ends_leases_and_publishes_a_password_that_is_set(db, tmp_path: Path):
     port = free_port()
@@ -317,6 +318,7 @@ def test_a_restored_cluster_waits_until_it_is_resumed(root, db):
     wait_until(lambda: dynamic_accounts(db) == {unknown}, 60, "the revocation is carried out")
 
 
+@pytest.mark.soak
 def test_a_database_outage_at_each_step(root, db, tmp_path):
     lease, _, _ = issue(root)
     db.stop()
