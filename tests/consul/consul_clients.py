@@ -194,7 +194,7 @@ class ConfigTest(unittest.TestCase):
         self.put("config/shared/host", value="localhost")
         self.put("config/shared/host?environment=prod", value="db1")
         self.put("config/app/db/url", value="postgres://${shared/host}")
-        self.put("config/app/db/password", value="${secret:secret/db#password}")
+        self.put("config/app/db/password?force=true", value="${secret:secret/db#password}")
         self.put("config/app/timeout", value=5)
 
     def put(self, path, **body):
