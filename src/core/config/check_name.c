@@ -150,6 +150,12 @@ static struct span find_twin(struct validator *c, struct span environment, struc
 static const char *twin_error(struct validator *c, struct span name)
 {
     struct environment_names all = list_environments(c, name);
+    /* A name that is not new needs no search, which costs most where its neighbours exist. */
+    for (size_t i = 0; i < all.n; i++) {
+        struct span key = config_build_store_key(c->scratch, all.items[i], name);
+        if (span_equal(seek_store(c, key), key))
+            return NULL;
+    }
     for (size_t i = 0; i < all.n; i++) {
         struct span twin = find_twin(c, all.items[i], name, seek_store);
         if (!twin.len)
