@@ -152,11 +152,11 @@ stage_check() {
         -m 'check and not soak'
     check_last_release
     if wait "$builds"; then
-        in_memory step sdk tests/sdk/run.sh &
         analyses &
         step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
             tests/delivery/client_test.py
         in_memory step sanitized tests/sanitized.sh asan $pytest -n 3 $sanitized
+        in_memory step sdk tests/sdk/run.sh
     fi
     wait
 }

@@ -64,7 +64,7 @@ from lib.seal import make_key
 LANGUAGES = os.environ.get("SDK_LANGUAGES", "c,python,go,java,node,dotnet").split(",")
 SDKS = [language for language in LANGUAGES if language != "c"]
 BUILD = os.environ.get("SDK_BUILD", os.path.join(ROOT, "build", "sdk"))
-SECONDS = 60    # only ends a test that would hang
+SECONDS = 120   # only ends a test that would hang
 REUSE_SECONDS = 5   # far below the time after which a member closes an idle connection
 PASSWORD = "pass word"
 
