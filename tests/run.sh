@@ -156,7 +156,7 @@ stage_check() {
         step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest -n 2 tests/cluster/scenarios_test.py \
             tests/delivery/client_test.py
         in_memory step sanitized tests/sanitized.sh asan $pytest -n 3 $sanitized
-        in_memory step sdk tests/sdk/run.sh
+        in_memory step sdk env SDK_LANGUAGES=c,python,go,node tests/sdk/run.sh
     fi
     wait
 }
@@ -216,6 +216,7 @@ stage_conformance() {
         step "${suite#*/}" $serial "tests/$suite.py"
     done
     step browser $serial tests/web
+    step sdk tests/sdk/run.sh
     step systemd_units $serial tests/cluster/systemd_units.py
     step mesh $serial tests/mesh
     step schema tests/schema/run
