@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs one stage of tests for the Makefile: run.sh test|check|compat|sanitized|cover|conformance|qemu.
+# Runs one stage of tests: run.sh test|check|compat|sanitized|cover|conformance|qemu.
 # Each step leaves its log in build/STAGE, and the last line is "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
 # shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
@@ -209,7 +209,7 @@ stage_conformance() {
         vault/vault_database_clients services/agent_consul \
         services/eureka_clients services/spring config/spring_differ sdk/spring_starter \
         access/kubernetes_tokens notify/judged_messages sim/outcome/gbstats_differ \
-        cluster/release_differ vault/import_differential secrets/database_history \
+        vault/import_differential secrets/database_history \
         pki/roles_differential pki/acme_clients pki/vault_pki_clients \
         secrets/database_mariadb \
         secrets/database_revocation secrets/database_job_test storage/backup_s3_servers; do

@@ -11,7 +11,7 @@ from lib import routes
 from lib.node import wait_until
 from lib.response_fields import flatten, response_fields
 from lib.route_client import SECONDS, Client
-from lib.route_setup import MOUNTS, OWN, RowSender, create_resources, create_users, key_range
+from lib.route_setup import OWN, RowSender, create_resources, create_users, key_range
 from lib.routes import E, FLAG, ROWS, label
 
 # These differ between two runs of one binary, so only their types are compared. Revisions, and the
@@ -80,8 +80,8 @@ class Recording(RowSender):
             for field, value in fields.items()}
         return self.seen[name, number]
 
-    def populate(self, authentication=True, mounts=MOUNTS):
-        create_resources(self.client, mounts)
+    def populate(self, authentication=True):
+        create_resources(self.client)
         create_users(self.client)
         if authentication:
             self.client.root("POST", "/v3/auth/enable", {})

@@ -53,7 +53,7 @@ def create_users(client):
 MOUNTS = ("mounts/kv", "mounts/database", "mounts/pki", "auth/jwt", "auth/kubernetes")
 
 
-def create_resources(client, mounts=MOUNTS):
+def create_resources(client):
     for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/app.s", {}),
                        ("guards/g", {}), ("service-accounts/ci", dict(roles=[])),
                        ("environments/many", {})):
@@ -77,7 +77,7 @@ def create_resources(client, mounts=MOUNTS):
     client.root("POST", "/v1/import?format=json&environment=many",     # a large change
                 {"k%d" % i: HIDDEN for i in range(121)})
     client.root("POST", "/v1/mesh/init", {})
-    for path in mounts:
+    for path in MOUNTS:
         client.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), "vault")
 
 
