@@ -82,8 +82,9 @@ export async function editProject(project) {
   environments.oninput = arrange;
   arrange();
 
-  const action = project ? "Save" : "Create",
-    condition = project ? { "if-match": `"${project.version}"` } : { "if-none-match": "*" };
+  const action = project ? "Save" : "Create";
+  /** @type {Record<string, string>} */
+  const condition = project ? { "if-match": `"${project.version}"` } : { "if-none-match": "*" };
   /** @type {(query: string) => Promise<any>} */
   const send = (query) =>
     call(
