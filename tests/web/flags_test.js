@@ -309,11 +309,9 @@ module.exports = {
         await page.see("stopped is on in default.");
         await page.reload();
       }
-      if (moment === "reviewing") {
-        await page.hit("Publish");
-        await page.see("The diff now shows");
-        await page.hit("Publish");
-      } else await page.publish();
+      await page.hit(moment === "reviewing" ? "Publish" : /^Review/);
+      await page.see(moment === "overruled" ? "It passes all checks." : "The diff now shows");
+      await page.hit("Publish");
       await page.see(moment === "overruled" ? "is published as version" : "Warning: flag stopped");
       assert.strictEqual(await variant("stopped", {}), moment === "overruled" ? "on" : "off");
       assert.strictEqual((await stored("stopped")).metadata.owner, "ann");
