@@ -9,8 +9,12 @@ const retry = (page, timeout_ms) =>
 // The address, a text that shows when it is complete, and what is done before.
 const VIEWS = {
   projects: ["projects", "3 projects"],
-  project: ["project?project=checkout", "3 of 3 up", (page) => page.see("limits/daily")],
-  configs: ["configs", "40000"],
+  project: [
+    "project?project=checkout&environment=prod",
+    "3 of 3 up",
+    (page) => page.see("limits/daily"),
+  ],
+  configs: ["configs?environment=prod", "40000"],
   history: [
     "configs?environment=prod&key=payment/db/pool&tab=history",
     "Compared with",
@@ -22,7 +26,7 @@ const VIEWS = {
     "clients will get it",
     async (page) => (await retry(page, 4000), page.hit("Review")),
   ],
-  flags: ["flags", "25%"],
+  flags: ["flags?environment=prod", "25%"],
   flag: [
     "flag?environment=prod&name=new-checkout",
     "Result: on, by step 2",
