@@ -56,7 +56,8 @@ def build(mutant, link, work):
 
 def run_test(name, binary):
     """Returns pytest's exit status and the first line of the failure."""
-    done = run(sys.executable, "-m", "pytest", "-q", find_test(name), CONFMAN_BIN=binary)
+    done = run(sys.executable, "-m", "pytest", "-q", "-m", "", find_test(name),
+               CONFMAN_BIN=binary)
     lines = re.findall(r"(?m)^E +(.*)", done.stdout) or done.stdout.splitlines()[-1:]
     return done.returncode, " ".join(lines)[:160]
 
