@@ -33,6 +33,7 @@ from lib.routes import DOWNLOADS, ROWS, STREAMS, Selection, label
 THREADS = 6
 WAIT_SECONDS = 0.5      # The client then leaves, which the server must survive too.
 BURST = 25              # requests to one row at a time
+NO_CONNECTION = "failed to find entry for connection"  # Vault answers this with 500.
 # Root could end the run with these.
 NOT_FOR_ROOT = Selection(
     rest="CLUSTER_CHANGE QUOTA_.*:PUT SEAL_ACTION REGIONS_ACTION:POST REGION:(PUT|POST|DELETE)",
@@ -120,7 +121,8 @@ class Run:
                                 else send_http(c, one, request, key))
                 self.statuses[status] += 1
                 if status == 599 or (user != "root" and HIDDEN in text) or \
-                        (status == 500 and one.protocol not in ("consul", "gateway")):
+                        (status == 500 and one.protocol not in ("consul", "gateway")
+                         and NO_CONNECTION not in text):
                     self.faults[label(one), status] = "%s %.700r\n  %.500s" % (user, request, text)
                 if status == 499 or text == "Deadline Exceeded" or not self.is_up():
                     return
