@@ -2,7 +2,7 @@
 # make run         install what is missing, build quickly, and run one node with its data in ./data
 # make demo        the same, but three members with sample data and three small applications
 # make test        install what is missing, and run the unit, black-box and short cluster tests
-# make check       the rest of CI: linters, the slow tests, sanitizers, the browser, the SDKs
+# make check       the rest of CI: linters, the slow tests, sanitizers, main browser tests, four SDKs
 # make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
