@@ -1,0 +1,43 @@
+"""The faults that the checks find in today's server, and that an open issue will fix.
+
+Each check has a file in tests/known_faults, with a row for each fault:
+
+    ISSUE | CASE | what goes wrong
+
+CASE is the check's own name for the failure. It has no wildcards, so that a row cannot hide a new
+failure. A failure without a row fails the check, and so does a row whose failure is gone.
+"""
+import os
+from typing import Iterable, Mapping, NamedTuple
+
+FOLDER = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "known_faults")
+
+
+class Fault(NamedTuple):
+    issue: int
+    case: str
+    text: str
+
+
+def parse(text: str) -> dict[str, Fault]:
+    faults: dict[str, Fault] = {}
+    for line in text.splitlines():
+        if line.strip() and not line.startswith("#"):
+            issue, case, what = (cell.strip() for cell in line.split(" | ", 2))
+            assert case not in faults, f"{case} is listed twice"
+            faults[case] = Fault(int(issue), case, what)
+    return faults
+
+
+def load(check: str) -> dict[str, Fault]:
+    with open(os.path.join(FOLDER, check + ".txt"), encoding="utf-8") as f:
+        return parse(f.read())
+
+
+def judge(check: str, tried: Iterable[str], failures: Mapping[str, str]) -> None:
+    """Fails unless, among the cases that were tried, exactly the listed ones failed."""
+    known = load(check)
+    lines = [f"{case}: {seen}" for case, seen in sorted(failures.items()) if case not in known]
+    lines += [f"{case}: passes now; delete its row in tests/known_faults/{check}.txt"
+              for case in sorted(set(tried) & known.keys() - failures.keys())]
+    assert not lines, "\n".join(lines)
