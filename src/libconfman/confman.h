@@ -65,7 +65,7 @@ struct confman_error {
 
 /* "CONFMAN_CONFLICT"; a constant. */
 CONFMAN_API const char *confman_code_name(enum confman_code code);
-/* Of the library that is linked, such as "0.5.0"; a constant. */
+/* Of the library that is linked, such as "0.6.0"; a constant. */
 CONFMAN_API const char *confman_version(void);
 
 /* ---- a client ---- */

@@ -149,12 +149,12 @@ def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
                    "nothing is in the way")
         assert one.rest.get("cluster")["level"] == 32
         assert "is now 33" in one.cli.must("cluster", "finalize", *PATIENT)
-        assert one.rest.get("cluster")["level"] == 33
+        assert one.rest.get("cluster")["level"] == 34
         assert one.metrics()["confman_level_held"] == 0
 
 
 @confman_only
 def test_finalize_needs_no_restart_to_end_hold_level() -> None:
     with Node(args=HOLD) as node:
-        assert node.rest.post("cluster/finalize", None) == {"level": 33, "raised": True}
+        assert node.rest.post("cluster/finalize", None) == {"level": 34, "raised": True}
         wait_until(lambda: node.rest.get("cluster")["migrated"], 60, "the migration has ended")

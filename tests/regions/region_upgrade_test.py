@@ -172,7 +172,7 @@ def test_the_home_is_finalized_last() -> None:
         copy = Node(args=["--hold-level", "32"])    # It cannot ask the other region.
         confman("snapshot", "restore", save(eu.door, "a.snap"), "--data-dir", copy.data, "--copy")
         with copy:
-            assert copy.rest.post("cluster/finalize", None)["level"] == 33
+            assert copy.rest.post("cluster/finalize", None)["level"] == 34
         for region in us, eu:
-            assert region.do("POST", "cluster/finalize").json["level"] == 33
+            assert region.do("POST", "cluster/finalize").json["level"] == 34
         eventually(lambda: us.get("cluster")["migrated"], "the migration has arrived")

@@ -33,7 +33,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 33
+#define MACHINE_LEVEL 34
 #endif
 /* The version of release 0.4. A lower one only replays old entries, and serves no client. */
 enum { MACHINE_LEVEL_FLOOR = 32 };

@@ -14,7 +14,7 @@
 
 /* The newest that this build speaks, and the oldest. Only tests build others (make DEFINES=...). */
 #ifndef PEER_VERSION
-#define PEER_VERSION 33
+#define PEER_VERSION 34
 #endif
 #ifndef PEER_VERSION_MIN
 #define PEER_VERSION_MIN 32
