@@ -78,8 +78,10 @@ static bool votes(struct one *o, enum raft_message_type type, uint64_t first, ui
 static bool stand(struct one *o, size_t members, int64_t lease_ms)
 {
     open(o, members, lease_ms);
-    return o->err == ERR_OK && sync_all(o) && timeout(o) &&
-           votes(o, RAFT_PREVOTE_REPLY, 2, members / 2 + 1) && o->up.role == RAFT_CANDIDATE;
+    bool good = o->err == ERR_OK && sync_all(o);
+    while (good && o->now_ms < 1000 + RAFT_ELECTION_MS) /* until a majority is enough */
+        good = timeout(o);
+    return good && votes(o, RAFT_PREVOTE_REPLY, 2, members / 2 + 1) && o->up.role == RAFT_CANDIDATE;
 }
 
 static bool acknowledge(struct one *o, uint64_t from, uint64_t index, uint64_t round)
@@ -115,6 +117,25 @@ static bool reads_at_once(struct one *o)
 static uint64_t round_sent(const struct one *o)
 {
     return o->up.n_messages ? o->up.messages[0].round : 0;
+}
+
+TEST(raft_founders_elect_early_only_if_all_agree)
+{
+    struct one o;
+    open(&o, 3, 0);
+    int64_t started_ms = o.now_ms;
+    EXPECT(sync_all(&o) && timeout(&o) && o.now_ms <= started_ms + 2 * RAFT_HEARTBEAT_MS);
+    EXPECT(votes(&o, RAFT_PREVOTE_REPLY, 2, 2) && o.up.role == RAFT_PRECANDIDATE);
+    EXPECT(votes(&o, RAFT_PREVOTE_REPLY, 3, 3) && o.up.role == RAFT_CANDIDATE);
+    EXPECT(o.up.timeout_ms >= o.now_ms + RAFT_ELECTION_MS);
+    EXPECT(close(&o));
+
+    open(&o, 3, 0);
+    EXPECT(sync_all(&o));
+    while (o.up.role != RAFT_CANDIDATE)
+        EXPECT(timeout(&o) && votes(&o, RAFT_PREVOTE_REPLY, 2, 2));
+    EXPECT(o.now_ms >= started_ms + RAFT_ELECTION_MS);
+    EXPECT(close(&o));
 }
 
 /* Else a crash could take its vote back, to win the same term again; or its log, to win the term

@@ -1,6 +1,22 @@
 /* Elections: pre-vote, vote, promises kept until they are on disk (Raft 3.4, 3.6.1, 9.6). */
 #include "core/raft/raft_int.h"
 
+/* A founder of a new cluster asks for pre-votes before its first election timeout has passed. */
+static bool is_early(const struct raft *r)
+{
+    return r->term == 1 && r->now_ms < r->early_until;
+}
+
+/* An early pre-vote must be unanimous. The founders may have lost their disks, and then a member
+ * that knows the cluster needs time to refuse them. */
+static bool all_granted(const struct raft *r)
+{
+    for (size_t i = 0; i < r->peers.n; i++)
+        if ((r->peers.items[i].votes & RAFT_VOTER) && !r->peers.items[i].granted)
+            return false;
+    return true;
+}
+
 void election_timer(struct raft *r)
 {
     if (!may_stand(r)) /* only to notice that there is no leader */
@@ -9,9 +25,10 @@ void election_timer(struct raft *r)
         /* Nobody else could lead: no need to listen for one. But who led with other voters may
          * still read by the lease that our promise gave it. */
         r->timeout_ms = r->lease_ms && loyal(r) ? r->loyal_until : r->now_ms;
+    else if (is_early(r))
+        r->timeout_ms = r->now_ms + 1 + r->beat_ms / 2 + (int64_t)prng_below(&r->prng, r->beat_ms);
     else
-        r->timeout_ms =
-            r->now_ms + r->election_ms + (int64_t)prng_below(&r->prng, r->election_ms);
+        r->timeout_ms = r->now_ms + r->election_ms + (int64_t)prng_below(&r->prng, r->election_ms);
 }
 
 bool loyal(const struct raft *r)
@@ -134,6 +151,8 @@ void on_vote_reply(struct raft *r, const struct raft_message *m)
     p->granted |= m->granted;
     p->refused |= !m->granted;
     enum vote_result result = vote_count(r);
+    if (result == VOTE_WON && is_early(r) && !all_granted(r))
+        return;
     if (result == VOTE_WON && pre)
         stand(r);
     else if (result == VOTE_WON)

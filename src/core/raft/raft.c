@@ -131,6 +131,7 @@ static enum err load_entries(struct raft *r, const struct raft_start *s)
 /* A new cluster's log begins, on every member alike, with its membership as entry 1 of term 1. */
 static void found(struct raft *r, struct span members)
 {
+    r->early_until = r->now_ms + r->election_ms;
     hard_state(r, 1, 0);
     append(r, 1, RAFT_MEMBERS, &members, 1, members.len);
     enum err e = config_push(r, 1, members);

@@ -86,6 +86,7 @@ struct raft {
     uint64_t round_seen;     /* newest of this leader */
     uint64_t leader_commit;  /* like told_commit, but also from appends that did not fit our log */
     uint64_t told_commit;    /* by any leader; ours may be less, as long as entries are missing */
+    int64_t early_until;     /* a founder's first election timeout; 0 after a restart */
     int64_t loyal_until;     /* before this no vote against a leader that may live */
     struct raft_known known; /* by the leader's newest message that tells it */
     bool excused;            /* an election was put off because our own timer came late */
