@@ -2,24 +2,25 @@
 # make run         install what is missing, build quickly, and run one node with its data in ./data
 # make demo        the same, but three members with sample data and three small applications
 # make test        install what is missing, and run the unit, black-box and short cluster tests
-# make check       the rest of CI: linters, the slow tests, sanitizers, main browser tests, four SDKs
+# make check       the rest of CI: slow tests, linters, sanitizers, new seeds, and a quarter of what is costly
+#                  In every stage of tests: LIST=1 prints the steps, STEP=name runs one, RESUME=1 skips those that passed
 # make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
 # make stories     rewrite what tests/story expects; review the diff before you commit it
 # make server      the black-box suite alone; S=vault runs one subject, T=etcdctl the tests named so
-# make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs the tests named so
+# make cluster     clusters of processes: faults, restarts, lost disks; T=restore runs the tests named so
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
 # make mutants     puts known bugs into the code, one at a time: a simulator or a test has to find each; T=name
 # make race        unit tests and the black-box suite under ThreadSanitizer
-# make compat      each release's data, a rolling upgrade, the last release's examples; P=manual T=name select
+# make compat      each release's data, a rolling upgrade, the last release's examples; STEP=manual T=name select
 # make compare AGAINST=COMMIT   every route and verb must behave as in that commit or binary; T=vault selects
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=DIR saves screenshots
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
 # make arm64       cross-compile build/arm64/confman, and test it under qemu
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
-# make soak        what takes long: 50 kill rounds, 100,000 compared operations, 60 s of each fuzz
+# make soak        what takes long: costly tests, sanitizers, long random runs, fuzzing; PART=2 runs 25 minutes of it
 # make bench       ./confman beside Debian's etcd on this machine; NODES=3: clusters of both
 # make bench AGAINST=PROGRAM   the same beside another build of confman, or another etcd
 # make cover       line coverage by folder, of the unit tests and all black-box and cluster tests
@@ -240,9 +241,25 @@ run demo:
 	+@$(MAKE) --no-print-directory BUILD=$(BUILD) all
 	@contrib/$@
 
-test check:
+# The stages of tests/steps/table.txt.
+STEPS = tests/py -m steps $@ $(foreach name,$(STEP),'$(name)') $(PART:%=--part %) \
+        $(if $(RESUME),--resume) $(if $(LIST),--list) $(SHARE:%=--share %) $(SEED:%=--seed %) \
+        $(SECONDS:%=--seconds %)
+test check soak conformance:
 	@tools/deps.sh $@
-	+@tests/run.sh $@
+	@$(STEPS)
+mutants compat:
+	@tools/deps.sh check
+	@SELECT='$(T)' $(STEPS)
+arm64:
+	@tools/deps.sh arm64
+	@tools/sysroot.sh arm64 build/sysroot-arm64
+	@$(STEPS)
+# A failed test does not prevent the table.
+cover:
+	@tools/deps.sh check
+	@$(STEPS); status=$$?; CONFMAN_COVER_DUMP=1 build/cov/confman version >/dev/null; \
+		tests/py tests/cover/table.py build/cov | tee build/cover/table.md; exit $$status
 tidy:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=release objects
 	@tools/tidy.sh
@@ -269,70 +286,22 @@ sim:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/sim_world
 	@build/asan/sim_world $(if $(SEED),--seed $(SEED) --trace,--first $$(date +%s) \
 		--seconds $(or $(SECONDS),60))
-mutants:
-	@tools/deps.sh build
-	@tests/py tests/sim/raft/mutants.py $(T)
-	@for sim in world region partition service rollout federation crash; do \
-		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
-	@tools/deps.sh check
-	@tests/py tests/sim/pipeline/mutants.py $(T)
-	@tests/py tests/sim/model/mutants.py $(T)
 race: libconfman
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
 		build/tsan/driver
 	@build/tsan/unit $(T)
 	@tests/sanitized.sh tsan $(PYTEST) -m 'not cluster and not soak'
-conformance: all
-	@tools/deps.sh conformance
-	+@tests/run.sh conformance
-arm64:
-	@tools/deps.sh arm64
-	@tools/sysroot.sh arm64 build/sysroot-arm64
-	+@tests/run.sh qemu
-compat:
-	@tools/deps.sh check
-	+@COMPAT_PARTS='$(P)' COMPAT_TESTS='$(T)' tests/run.sh compat
 compare:
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=quick build/quick/confman
 	@CONFMAN_BIN=build/quick/confman tests/py tests/compat/compare.py --against '$(AGAINST)' -k '$(T)'
 page: all
 	@tools/deps.sh check
-	@PICTURES='$(PICTURES)' PAGE_TESTS='$(T)' tests/py -m pytest -q -s tests/web
+	@PICTURES='$(PICTURES)' tests/py tests/web/run.py $(T)
 formal:
 	@tools/deps.sh soak
 	@tests/formal/run $(T)
-soak: all
-	@tools/deps.sh soak
-	@tests/formal/run
-	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/sim_raft build/asan/sim_world
-	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region build/release/sim_federation \
-		build/release/sim_outcome
-	@build/release/sim_outcome --seeds 1000
-	@build/release/sim_region --seeds 10000
-	@build/release/sim_federation --first $$(date +%s) --seconds $(or $(SECONDS),600)
-	@tests/sim/soak.sh $(or $(SECONDS),600)
-	+@$(MAKE) --no-print-directory mutants
-	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \
-		build/release/driver
-	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
-	@tests/run.sh sanitized
-	@tests/py tests/model/run.py --fresh 200
-	@tests/py tests/model/run.py --fresh 6 --large-size 3000
-	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
-	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
-		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \
-		GUARD_SEEDS=$${GUARD_SEEDS:-$$s-$$((s + 19))} GUARD_STEPS=$${GUARD_STEPS:-2000} \
-		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 -m soak \
-		tests/pipeline/sequence_test.py tests/changes/guard_property_test.py tests/cluster/mixed_test.py
-	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
-	@s=$$(date +%s); for seed in $$s $$((s + 1)); do tests/sanitized.sh asan tests/py \
-		tests/pipeline/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
-	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
-	@SDK_TOKEN_RUN_SECONDS=120 tests/sdk/run.sh -k tokens_are_renewed
-	@tools/clients.sh && tests/py tests/secrets/rotation_load.py
-	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
 	@tools/deps.sh bench
 	@tools/clients.sh bench
@@ -377,9 +346,6 @@ ifndef AGAINST
 		sdk/$$language/build.sh || exit 1; done
 	@tests/py tests/perf/sdk_changes.py
 endif
-cover:
-	@tools/deps.sh check
-	+@tests/run.sh cover
 build/cov/confman: build/cov/tests/cover/counters.o tests/cover/counters.ld
 build/cov/confman: LAYOUT_cov = -Wl,-T,tests/cover/counters.ld,--wrap=__gcov_exit
 build/cov/tests/cover/counters.o: FLAGS_cov = -DCOUNTERS_FILE='"$(CURDIR)/build/cov/counters"'
@@ -438,7 +404,7 @@ site:
 format:
 	@tools/deps.sh format
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
-help: ; @sed -n 's/^# make/make/p' Makefile
+help: ; @sed -n 's/^# \(make\|  \)/\1/p' Makefile
 clean: ; rm -rf build confman
 .PHONY: all binary libconfman objects fuzzers run demo test check tidy lint unit stories server cluster fuzz mutants race compat compare page conformance arm64 formal soak bench cover install uninstall deb \
         dist release docs site format help clean always

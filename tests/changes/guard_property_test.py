@@ -44,7 +44,7 @@ def play(seed, counts):
 
 
 @confman_only
-@pytest.mark.soak
+@pytest.mark.check
 def test_guards_and_grants_hold():
     seeds, counts = parse_seeds(SEEDS), collections.Counter()
     for seed in seeds:

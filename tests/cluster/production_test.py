@@ -48,7 +48,7 @@ CAUSED_BY_THE_TEST_MACHINE = ("load", "space")
 
 
 @confman_only
-@pytest.mark.soak
+@pytest.mark.check
 class Production(unittest.TestCase):
     token = password_file = None
     typed = not_run = ()

@@ -37,7 +37,7 @@ def retry(machine, *words):
     return done.stdout
 
 
-@pytest.mark.soak
+@pytest.mark.check
 @confman_only
 class Runbooks(unittest.TestCase):
     def machines(self, *names):

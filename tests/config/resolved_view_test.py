@@ -751,7 +751,7 @@ class ResolvedMembersTest(unittest.TestCase):
         self.assertEqual(poll.result().json, {"a": "second@db2"})
         self.await_copy(driver, "second@db2")
 
-    @pytest.mark.soak
+    @pytest.mark.check
     def test_a_restore(self):
         node = self.enterContext(Node())
         self.put(node, "saved")

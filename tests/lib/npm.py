@@ -1,22 +1,21 @@
 """Installs the npm packages that a test needs."""
+import fcntl
 import hashlib
-import os
+import pathlib
 import subprocess
 import sys
 
 
 def install(folder, what):
     """By the folder's lock file, when that is new."""
-    mark = os.path.join(folder, "node_modules", ".installed")
-    with open(os.path.join(folder, "package-lock.json"), "rb") as f:
+    mark = pathlib.Path(folder, "node_modules", ".installed")
+    with pathlib.Path(folder, "package-lock.json").open("rb") as f:
+        fcntl.flock(f, fcntl.LOCK_EX)   # several steps may need the same packages
         want = hashlib.sha256(f.read()).hexdigest()
-    if os.path.exists(mark):
-        with open(mark, encoding="ascii") as f:
-            if f.read() == want:
-                return
-    done = subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=folder,
-                          capture_output=True, text=True)
-    if done.returncode:
-        sys.exit("npm could not install %s:\n%s" % (what, done.stdout + done.stderr))
-    with open(mark, "w", encoding="ascii") as f:
-        f.write(want)
+        if mark.exists() and mark.read_text() == want:
+            return
+        done = subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"],
+                              cwd=folder, capture_output=True, text=True)
+        if done.returncode:
+            sys.exit("npm could not install %s:\n%s" % (what, done.stdout + done.stderr))
+        mark.write_text(want)

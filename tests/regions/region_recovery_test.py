@@ -754,7 +754,7 @@ class Recovery(Readable):
         self.assertEqual(us.get("conflicts", authorization=app)["items"], [])
         self.assertEqual(us.ask("GET", "conflicts/" + c["id"], authorization=app).status, 403)
 
-    @pytest.mark.soak
+    @pytest.mark.check
     def test_a_restored_backup_causes_no_conflicts(self):
         eu, us, backup = self.eu, self.us, self.all.folder + "/backup.snap"
         eu.cli("region", "share", "carts/", "replicated")

@@ -16,7 +16,6 @@ from lib.node import confman_only, free_port, wait_until
 pytestmark = [pytest.mark.cluster, pytest.mark.check]
 
 
-@pytest.mark.soak
 @confman_only
 class Recovery(unittest.TestCase):
     def grow(self, first, name, token=None, options=()):

@@ -1,13 +1,14 @@
 """The web UI in Chromium: runs the tests of page_test.js against servers of its own.
 
-PICTURES names a folder for screenshots. PAGE_TESTS selects tests by the starts of their names.
+PICTURES names a folder for screenshots. No test starts after the time CONFMAN_DEADLINE.
 """
+import argparse
 import json
 import os
 import subprocess
+import sys
+import zlib
 from contextlib import ExitStack, closing
-
-import pytest
 
 from lib import oidc
 from lib.cluster import Cluster
@@ -18,6 +19,7 @@ from lib.node import confman_bin
 from lib.npm import install
 from lib.projects import Team, enable_auth
 from lib.seal import sealed_node
+from steps.table import SHARES
 from web.certifying import certifying
 from web.demo import shop
 from web.roles import three_members
@@ -27,12 +29,21 @@ from web.three_regions import three_regions
 from web.upgraded import upgraded
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-SELECTED = os.environ.get("PAGE_TESTS", "").split()
 
 
-def wanted(*names):
-    return not SELECTED or any(x.startswith(name) or name.startswith(x)
-                               for x in SELECTED for name in names)
+def select():
+    """The names of the tests that the command line asks for."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("only", nargs="*", help="starts of names, or files of tests")
+    parser.add_argument("--skip", nargs="*", default=[], help="starts of names")
+    parser.add_argument("--share", type=int, choices=SHARES, help="this quarter of the files")
+    options = parser.parse_args()
+    tests = json.loads(subprocess.check_output(["node", "page_test.js", "--list"], cwd=HERE))
+    files = set(map(os.path.basename, options.only))
+    return [name for name, file in tests.items()
+            if (not options.only or file in files or name.startswith(tuple(options.only)))
+            and not name.startswith(tuple(options.skip))
+            and options.share in (None, SHARES[zlib.crc32(file.encode()) % len(SHARES)])]
 
 
 def audited(node):
@@ -40,9 +51,13 @@ def audited(node):
     return node
 
 
-@pytest.mark.timeout(7200)  # page_test.js gives each of its tests a shorter deadline
-def test_web_ui():
+def main():
+    def wanted(*starts):
+        return any(name.startswith(starts) for name in selected)
+
+    os.environ.update(CONFMAN_SPARSE_LOG="1", CONFMAN_BCRYPT_COST="4")
     install(HERE, "Playwright and axe")
+    selected = select()
     environment = dict(os.environ)
     if environment.get("PICTURES"):
         environment["PICTURES"] = os.path.abspath(environment["PICTURES"])
@@ -99,5 +114,8 @@ def test_web_ui():
             environment["PAGE_MEMBERS"] = json.dumps([
                 {"url": m.url, "pid": m.process.pid}
                 for m in servers.enter_context(Cluster(3)).members.values()])
-        done = subprocess.run(["node", "page_test.js", *SELECTED], cwd=HERE, env=environment)
-    assert done.returncode == 0
+        return subprocess.call(["node", "page_test.js", *selected], cwd=HERE, env=environment)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
