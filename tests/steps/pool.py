@@ -100,15 +100,17 @@ class Pool:
                                           wall=time.monotonic() - started))
 
     def run(self, steps: list[Step], late: set[str]) -> None:
-        """The steps come after those that they need. Those named in `late` start last."""
+        """The steps are listed after those that they need. Those named in `late` have a deadline,
+        so they start after all others, and the cheapest first."""
         chain: dict[str, float] = {}
         for step in reversed(steps):
             chain[step.name] = step.wall + max(
                 (chain[other.name] for other in steps if step.name in other.needs), default=0)
-        waiting = sorted(steps, key=lambda step: (step.name in late, -chain[step.name]))
+        waiting = sorted(steps, key=lambda x: x.cpu if x.name in late else -chain[x.name])
         try:
             while waiting or self.running:
-                started = next((step for step in waiting if self.try_start(step)), None)
+                due = [step for step in waiting if step.name not in late] or waiting
+                started = next((step for step in due if self.try_start(step)), None)
                 if started:
                     waiting.remove(started)
                 else:

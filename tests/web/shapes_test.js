@@ -1,5 +1,4 @@
 // Edits and summaries of objects that were written through the API, in shapes that no form creates.
-// The tests of secrets use the seal of secrets_test.js.
 const assert = require("node:assert");
 const { BASE, api, becomes, close, inspect, open, put, read, until } = require("./browser.js");
 
