@@ -55,8 +55,6 @@ int cli_run_bulk_write(const struct options *o, struct buf *path, struct span bo
  * json_decref *out, which may be NULL. */
 int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body, json_t **out);
 void cli_print_write_result(const struct options *o, const json_t *result);
-/* Posts the body of an undo, which it consumes, with the verb's reason and consents. */
-int cli_undo(const struct options *o, json_t *body, struct arena *arena);
 
 /* Warns if the flag that was just written stays off because this region has a flag override. This
  * takes a separate request, because the write was answered by the home region, which does not know

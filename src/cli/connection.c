@@ -405,7 +405,7 @@ const char *connection_endpoints(const struct options *o)
 
 bool connection_is_pinned_to_member(const struct options *o)
 {
-    return o->verb && o->verb->per_member && !option_flag_if_declared(o, "all-members");
+    return o->verb && o->verb->per_member;
 }
 
 bool connection_forces_tls(const struct options *o)

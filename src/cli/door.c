@@ -118,14 +118,8 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
 int door_read_names(const struct options *o, struct buf *path, const char *prefix, int limit,
                     json_t **out)
 {
-    size_t without = path->len;
     path_number(path, "page_size", limit);
     path_query(path, "name_prefix", prefix);
-    int status = door_read(o, "GET", path, SPAN_NONE, out);
-    if (status == EXIT_DONE || jsonr_get_integer(*out, "status") != 400)
-        return status;
-    json_decref(*out);
-    path->len = without;
     return door_read(o, "GET", path, SPAN_NONE, out);
 }
 

@@ -53,8 +53,7 @@ struct catch_up {
  * sends no token. The client must have the option `quiet`, and no consistency level. Prints
  * nothing. */
 struct catch_up door_catch_up(struct client *c, const char *route, struct arena *arena);
-/* Reads the first items of a list whose names have this prefix. From a server of release 0.4, which
- * refuses that, it reads the whole list in the route's own form. Needs the option `quiet`. */
+/* Reads the first items of a list whose names have this prefix. */
 int door_read_names(const struct options *o, struct buf *path, const char *prefix, int limit,
                     json_t **out);
 /* True if a GET request ends with status 404. This region may be behind the home region, so a 404

@@ -600,7 +600,7 @@ static bool is_off(const struct cli_option *option, const char *text)
 static bool is_harmless_project(const struct options *o, const char *name, const char *text)
 {
     return strcmp(name, "project") == 0 &&
-           (!text[0] || space_separated_list_contains("draft rollout batch", o->of->name));
+           (!text[0] || space_separated_list_contains("draft rollout", o->of->name));
 }
 
 /* Refuses an option that this verb does not use: one of another verb of the command, or a global

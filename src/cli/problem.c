@@ -135,8 +135,8 @@ static void report_old_server(const struct options *o)
     buf_text(&path, "/version");
     json_t *answer = door_try(&anonymous, "GET", &path, SPAN_NONE);
     const char *version = jsonr_get_string(answer, "confman");
-    if (version[0] && strverscmp(version, "0.4") < 0)
-        cli_error(EXIT_DONE, "the server is older than release 0.4; upgrade it");
+    if (version[0] && strverscmp(version, "0.5") < 0)
+        cli_error(EXIT_DONE, "the server is older than release 0.5; upgrade it");
     json_decref(answer);
     buf_close(&path);
 }

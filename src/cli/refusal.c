@@ -60,7 +60,6 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_ROLLOUT_STATE] = "`confman rollout status ID` shows its state",
     [ERR_ROLLOUT_UNDER_WAY] = ("`confman rollout abort ID` restores the old values; a direct write "
                                "with --now reaches all clients, and drops the rollout's change"),
-    [ERR_BATCH_NOT_FOUND] = "`confman timeline` shows the changes",
     [ERR_INSTANCE_NOT_FOUND] = "`confman service list NAME --any#` shows the IDs of the instances",
     [ERR_REGION_DELETIONS] = "add --confirm-deletions with that number to delete them",
     [ERR_REFERRED] = "add --force to make the change anyway",

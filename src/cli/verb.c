@@ -167,7 +167,6 @@ static const struct {
     { "draft", "history status", "show" },
     { "rollout", "create", "start" },
     { "service member", "get show", "list" },
-    { "batch", "history", "list" },
     { "service", "set", "register" },
     { "service", "rm del delete remove", "deregister" },
     { "lease", "get show", "timetolive" },

@@ -322,7 +322,6 @@ struct confman {
     struct buf stream;    /* how it is called at the server, once that has said so; else empty */
     VEC(int64_t) leaving; /* subscriptions that are to be ended there */
     int64_t stream_at;    /* the revision that the server was at then */
-    bool takes_digest;    /* in a subscription */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
     struct buf labels; /* X-Confman-Client */

@@ -213,7 +213,7 @@ static bool say_ran(struct confman_copy *copy, int kind, int64_t revision, const
 }
 
 /* With 202 the shutdown is not replicated yet, so it is announced again, to another member if this
- * one fails. A member of release 0.4 refuses the field "done" with 400. */
+ * one fails. */
 static void on_goodbye_answered(struct confman *c, struct rpc *call)
 {
     struct confman_copy *copy = c->copies;
@@ -221,8 +221,6 @@ static void on_goodbye_answered(struct confman *c, struct rpc *call)
     while (copy && copy->id != call->about)
         copy = copy->next;
     monitor_enter(c->monitor);
-    if (copy && copy->done && call->http == 400)
-        final = copy->done = false;
     if (copy)
         copy->goodbye = final ? GOODBYE_ANSWERED : GOODBYE_DUE;
     monitor_wake(c->monitor);
@@ -449,7 +447,6 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_reset(&c->stream);
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
-    c->takes_digest = jdoc_get_bool(t->root, "digest");
     const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
     if (!jdoc_is(labels, JDOC_STRING) || !labels_merge_from_server(c, labels->text))
         return;
@@ -474,9 +471,9 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
         return service_on_oversized_message(c, line) || resolved_view_on_oversized(c, line);
-    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "restart")) {
+    if (t.kind == TOLD_WELCOME && !jdoc_get_bool(t.root, "digest")) {
         error_set(&c->watch->error, CONFMAN_INVALID,
-                  "the server is older than release 0.4; upgrade it");
+                  "the server is older than release 0.5; upgrade it");
         return false;
     }
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)

@@ -19,7 +19,7 @@ void resolved_view_append_fields(const struct confman_copy *copy, struct buf *ou
     jdoc_write_text(span_text(copy->prefix), out);
     if (copy->follows_secrets || copy->named_secrets)
         buf_text(out, ",\"secrets\":true");
-    if (copy->digest[0] && copy->client->takes_digest) {
+    if (copy->digest[0]) {
         buf_text(out, ",\"digest\":");
         jdoc_write_text(span_text(copy->digest), out);
     }

@@ -311,9 +311,6 @@ static void on_report_done(struct confman *c, struct rpc *call)
     if (r && http >= 200 && http < 500 && http != 429) {
         buf_reset(&r->unanswered);
         r->refusal = call->error;
-        if (http == 404 && !strcmp(call->error.reason, "not_found"))
-            error_set(&r->refusal, CONFMAN_INVALID,
-                      "cannot track outcomes: the server is older than release 0.5; upgrade it");
         if (http == 200)
             read_answer(r, buf_all(&call->in));
         count_early(r);

@@ -18,11 +18,10 @@ def test_a_search_covers_all_members() -> None:
         for i, name in enumerate(names):
             members[i % 3].rest.set_config(name, 1)
         one = cluster.leader()
-        for more in (), ("--all-members",):
-            done = one.cli.expect(0, "audit", "k", *more)
-            records = [json.loads(line) for line in done.stdout.splitlines()]
-            assert sorted(r["object"] for r in records) == names and not done.stderr
-            assert records == sorted(records, key=lambda r: r["time"], reverse=True)
+        done = one.cli.expect(0, "audit", "k")
+        records = [json.loads(line) for line in done.stdout.splitlines()]
+        assert sorted(r["object"] for r in records) == names and not done.stderr
+        assert records == sorted(records, key=lambda r: r["time"], reverse=True)
         paged, until = [], ""
         while until is not None:
             page = one.rest.get("audit?prefix=k&limit=2" + (until and "&until=" + until))

@@ -66,7 +66,7 @@ class SentenceTest(ProjectTest):
         seen = cli.on_terminal("audit", "--by", "often")
         self.assertIn(seen.count("often logged in"), (1, 2))     # A new minute may have begun.
         self.assertIn("repeated logins", seen)
-        self.assertEqual(cli.must("audit", "--by", "often", "--brief").count("often logged in"), 5)
+        self.assertEqual(cli.must("audit", "--by", "often").count("often logged in"), 5)
 
     def test_each_action_is_one_row(self):
         tokens = dict(self.shop.tokens, root=self.root.login("root"))
@@ -90,7 +90,7 @@ class SentenceTest(ProjectTest):
         self.assertNotIn("hunter2", json.dumps(self.search("")))
         seen = self.node.cli.on_terminal("audit", "workers", *P.split()[:2], token=tokens["owner"])
         self.assertIn("shop-approver approved draft ", seen)
-        self.assertNotRegex(seen, "--all-members|previewed")
+        self.assertNotIn("previewed", seen)
         for word, row in ("beta", "off flag"), ("db", "read secret"), ("--previews", "previewed"):
             self.assertIn(row, self.node.cli.on_terminal(
                 "audit", word, *P.split()[:2], token=tokens["owner"]))
@@ -121,7 +121,7 @@ class SentenceTest(ProjectTest):
 
         def objects(*words):
             return {json.loads(x)["object"] for x in cli.must("audit", *words).splitlines()}
-        for more in (), ("--brief",), ("--steps",):
+        for more in (), ("--steps",):
             self.assertEqual(objects("jobs/", *more), {"jobs/raw", "jobs/config"})
             self.assertEqual(objects("--by", "nobody", *more), {"nobody"})
 

@@ -202,7 +202,7 @@ def test_a_login_at_another_member() -> None:
         while time.monotonic() < end:
             a.run("whoami")
             time.sleep(0.3)
-        a.run("audit", "--all-members")
+        a.run("audit")
 
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}

@@ -73,7 +73,7 @@ class ChangeExecutionTest(DiscoveryTest):
         self.assertEqual([c["key"] for c in conflicts], ["f"])
 
     def test_every_list_accepts_a_consistency_level(self):
-        for path in "drafts", "batches", "rollouts", "users", "secrets", "config", "services":
+        for path in "drafts", "rollouts", "users", "secrets", "config", "services":
             for level, status in ("linearizable", 200), ("serializable", 200), ("strong", 400):
                 self.assertEqual(self.call("GET", f"/v1/{path}?consistency={level}")[0], status)
 
@@ -87,15 +87,15 @@ class ChangeExecutionTest(DiscoveryTest):
 
     def test_an_undo_needs_read_permission(self):
         done = self.must("POST", "/v1/import?format=json", {f"k{i}": i for i in range(130)})
-        batch = {"batch": done["batch"]}
+        undo = {"undo": done["revision"]}
         self.must("PUT", "/v1/config/k1", {"value": 4711})
         self.enable_auth()
         ann = self.add_reader("ann")
-        self.assertEqual(self.call("POST", "/v1/rollback", batch, ann)[0], 403)
+        self.assertEqual(self.call("POST", "/v1/rollback", undo, ann)[0], 403)
         for right, status in ("write", 403), ("readwrite", 200):
             self.must("PUT", "/v1/roles/ann",
                       {"permissions": [{"right": right, "prefix": "confman/config/"}]})
-            self.assertEqual(self.call("POST", "/v1/rollback?dry_run=true&force=true", batch,
+            self.assertEqual(self.call("POST", "/v1/rollback?dry_run=true&force=true", undo,
                                        self.login("ann"))[0], status)
 
     def test_a_flag_import_cannot_confirm_a_guess_of_an_unreadable_flag(self):

@@ -1,4 +1,4 @@
-"""Any event of the timeline can be undone, and programs that expect a batch keep working."""
+"""Any event of the timeline can be undone."""
 import json
 import shlex
 from typing import Any
@@ -159,7 +159,7 @@ class UndoTest(Base):
         revision = self.set("a", 1)
         for body in (dict(undo=0), dict(undo="soon"), dict(undo=None), dict(undo=1.5),
                      dict(undo=revision, revision=1), dict(undo=revision, kind="cake"),
-                     dict(undo=revision, batch=1), dict(undo=revision + 1000)):
+                     dict(undo=revision, batch=1), dict(batch=1), dict(undo=revision + 1000)):
             self.dev.expect(400, "POST", "rollback", body)
         for body in dict(undo=1), dict(undo=revision, environment="prod"):
             self.assertIn("no such change", self.root.expect(404, "POST", "rollback", body).text)
@@ -196,37 +196,3 @@ class CompactedTest(Base):
         self.root.post("/v3/kv/compaction", dict(revision=self.set("last", 2), physical=True))
         self.assertIn("no longer reaches", self.dev.post("rollback", undo)["warning"])
         self.assertEqual(self.configs(), dict(hot=4, calm=0, last=2))
-
-
-@confman_only
-class BatchTest(Base):
-    def test_a_program_that_polls(self) -> None:
-        started = self.dev.expect(202, "POST", self.path + "&wait=false", values("a")).json
-        path = "batches/%d" % started["id"]
-        for batch in started, self.dev.get(path), self.dev.post(path + ":resume"):
-            self.assertEqual([batch[x] for x in ("state", "changed", "left", "by", "revision")],
-                             ["done", MANY, 0, self.team.user("developer"), started["revision"]])
-        self.shop.rest["owner"].expect(403, "GET", path)
-        self.assertEqual(self.dev.expect(200, "POST", self.path + "&wait=false",
-                                         dict(small=1)).json["changed"], 1)
-        cli = self.node.cli.using(token=self.team.tokens["developer"])
-        self.assertIn(f"{MANY} of {MANY}", cli.must("batch", "show", str(started["id"])))
-        cli.must("batch", "undo", str(started["id"]), "--confirm")
-        self.assertEqual(self.configs(), dict(small=1))
-
-    def test_a_published_draft(self) -> None:
-        draft = self.dev.post(self.path + "&as=draft", values("a"))["id"]
-        done = self.dev.expect(202, "POST", f"drafts/{draft}:publish?wait=false", {}).json
-        self.assertEqual((done["draft"], self.dev.get("batches/%d" % done["id"])["changed"]),
-                         (draft, MANY))
-
-    def test_no_other_number_undoes_a_revision(self) -> None:
-        done = self.dev.post(self.path, values("a"))
-        self.assertIn("to a time", self.refused(409, "conflict", self.root, "POST", "rollback",
-                                                dict(batch=done["revision"])))
-        of_another_time = done["batch"] + 2 * 10**10
-        self.refused(404, "batch_not_found", self.root, "POST", "rollback",
-                     dict(batch=of_another_time))
-        for number in done["revision"], of_another_time:
-            self.root.expect(404, "GET", f"batches/{number}")
-        self.assertEqual(len(self.configs()), MANY)

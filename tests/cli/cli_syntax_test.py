@@ -61,17 +61,19 @@ class Syntax(CommandTest):
         self.attempt("put", "k", "v", "--project", "shop", status=2)
 
     def test_an_option_that_is_always_on_cannot_be_switched_off(self):
-        for line in ("audit --all-members=false",
-                     f"import consul {self.node.endpoint} --to {self.node.endpoint} "
-                     "--hold-locks=false",
-                     "run --prefix app/ --follow-secrets=false -- echo ran"):
+        done = self.attempt(*"project metric set shop errors --no-always=false".split(), status=2)
+        self.assertIn("--no-always cannot be switched off", done.stderr)
+
+    def test_deleted_options_and_verbs_are_refused(self):
+        for line in ("audit --all-members", "audit --brief", "project create shop --strict",
+                     "import - --format json --partial",
+                     "run --prefix app/ --follow-secrets -- true",
+                     f"import consul {self.node.endpoint} --to {self.node.endpoint} --hold-locks",
+                     "batch list"):
             with self.subTest(line):
                 done = self.attempt(*line.split(), status=2)
                 self.assertEqual(done.stdout, "")
-                self.assertIn(re.search(r"(\S+)=false", line)[1] + " cannot be switched off",
-                              done.stderr)
-        self.assertEqual(self.cli(*"run --prefix app/ --follow-secrets=true -- echo ran".split()),
-                         "ran\n")
+                self.assertRegex(done.stderr, "unknown (option|command)")
 
     @pytest.mark.check
     def test_no_verb_reads_an_option_that_it_lacks(self):

@@ -383,7 +383,7 @@ class Members(Home):
         self.cli("login", "--user", "ann:pw", "--endpoint", one.endpoint)
         self.assertEqual(self.who("--endpoint", two.endpoint), "ann")
         self.assertNotIn("log in with",
-                         self.attempt("audit", "--all-members", ENDPOINT=one.endpoint).stderr)
+                         self.attempt("audit", ENDPOINT=one.endpoint).stderr)
         self.cli("logout", "--endpoint", three.endpoint)
         self.assertEqual((self.folder / "sessions").read_text(), "")
 

@@ -60,7 +60,7 @@ class ListOutputTest(CommandTest):
                          "e\u0301\ta\tb\n\x1b\nplain\tx\n\u65e5\u672c\u8a9e\twide\n")
 
     def test_lists_have_headings(self):
-        for command in ("config environment flag secret service draft rollout batch schema guard "
+        for command in ("config environment flag secret service draft rollout schema guard "
                         "quota lease user role service-account alarm sink").split():
             self.assertRegex(self.terminal(command, "list")[0], "^[A-Z][A-Z ]+$", command)
 

@@ -78,9 +78,8 @@ def test_input_is_inline_a_file_or_standard_input(cli, write, read, document):
     assert "only one of them" in said(cli, f"{write} x --file in.json", 2)
 
 
-def test_get_and_history_of_members_and_batches(cli):
+def test_get_of_members(cli):
     assert cli.output("member get").split()[0] == cli.output("member list").split()[0]
-    assert cli.output("batch history") == cli.output("batch list")
 
 
 def test_the_timeline_names_a_switch(cli):

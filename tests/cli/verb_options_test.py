@@ -113,10 +113,10 @@ NEED_STATE = {("import spring", "overwrite"), ("rollout start", "wait"), ("rollo
               ("status", "all"),
               # Each of its requests has another key.
               *(("certificate issue", option) for option in ("environment", "dir", "ttl", "ca")),
-              # These name the default.
-              ("audit", "all-members"), ("audit", "brief"), ("timeline", "prefix")}
+              # This names the default.
+              ("timeline", "prefix")}
 # One function reads these for all imports of other systems, and `import spring` shows their effect.
-LIKE_SPRING = {"replace", "partial", "parts", "change-log", "confirm", "force", "now"}
+LIKE_SPRING = {"replace", "parts", "change-log", "confirm", "force", "now"}
 
 
 @confman_only

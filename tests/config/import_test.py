@@ -54,10 +54,9 @@ class ImportTest(History):
     def test_parts_are_judged_as_a_whole(self):
         """A guard on deletions holds for all parts together; a dry run looks at each."""
         prefix = self.name("w/")
-        query = "format=json&partial=true&prefix=" + prefix
+        query = "format=json&prefix=" + prefix
         many = json.dumps({"k%03d" % i: 1 for i in range(200)})
-        while self.done(self.bring(many, query))["left"]:
-            pass
+        self.done(self.bring(many, query))
         self.call("PUT", "/v1/guards/" + prefix, body=dict(max_deleted_percent=20))
         self.call("PUT", "/v1/schemas/" + prefix, body=dict(maximum=2))
         for dry in ("", "&dry_run=true"):
@@ -183,13 +182,11 @@ class ImportTest(History):
         self.assertEqual(self.export(query + "&own=false").json, dict(a=1, b=2))
 
     def test_more_than_a_transaction(self):
-        """One request all the same; partial=true changes nothing by now."""
         file = "".join("k%03d: %d\n" % (i, i) for i in range(300))
         query = "format=yaml&prefix=" + self.name("m/")
         self.assertEqual(len(self.done(self.bring(file, query + "&dry_run=true"))["items"]), 300)
         self.assertEqual(self.done(self.bring(file, query))["changed"], 300)
-        again = self.done(self.bring(file, query + "&partial=true"))
-        self.assertEqual((again["changed"], again["left"]), (0, 0))
+        self.assertEqual(self.done(self.bring(file, query))["changed"], 0)
         self.assertEqual(len(self.export(query).body.splitlines()), 300)
 
     def test_refused(self):

@@ -32,7 +32,7 @@ LISTS = dict(
     SERVICE=("services/web?", None), SERVICE_EXPLAIN=("services/web:explain?", None))
 EMPTY = dict(CONFLICTS="conflicts", DELIVERIES="deliveries", SINKS="sinks",
              ROLLOUT_CLIENTS="rollouts/{id}/clients", JOIN_TOKENS="cluster/tokens",
-             DATABASES="databases", ROTATIONS="rotations", BATCHES="batches", ISSUERS="issuers",
+             DATABASES="databases", ROTATIONS="rotations", ISSUERS="issuers",
              LOCKS="locks", NOTIFICATIONS="notifications")
 SECONDS = 60
 LIST = "/v1/config?environment=prod&prefix=shop/&resolve=true"

@@ -454,7 +454,7 @@ class ImportTest(DiscoveryTest):
         self.assertEqual([acquires(key) for key in ("deleted", "kept", "released")], [False] * 3)
         [kept] = self.must("GET", "kv/kept")
         self.assertEqual((kept["Flags"], kept["Value"]), (7, b64("held in Consul")))
-        self.assertEqual(self.report("--hold-locks")["changes"], [])
+        self.assertEqual(self.report()["changes"], [])
         s.paths["kv/"] = [dict(Key="kept", Flags=7, Value=b64("db-2"), Session="other"),
                           dict(Key="released", Flags=7, Value=None)]
         s.paths["acl/token/self"] = 403

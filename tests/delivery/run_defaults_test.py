@@ -70,7 +70,7 @@ class RunDefaultsTest(SecretsCase):
             self.assertEqual([process.stdout.readline() for _ in range(2)], ["old\n", "new\n"])
 
     def test_options_without_an_effect_are_refused(self):
-        for options in (("--follow-secrets=false",), ("--spread", "1s", "--on-change", "none"),
+        for options in (("--spread", "1s", "--on-change", "none"),
                         ("--map", "a=A", "--map", "a=B"), ("--file", "a=x", "--file", "a=y"),
                         ("--file", "a=x", "--file", "b=x")):
             self.node.cli.expect(2, "run", "--prefix", "", *options, "--", "true")

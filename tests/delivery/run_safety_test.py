@@ -255,8 +255,7 @@ class RunSafetyTest(SecretsCase):
                 self.assertEqual(probe.recv(1), b"")  # raises if the connection was reset
 
     def test_options_that_would_do_nothing(self):
-        for options in (("--follow-secrets", "--on-change", "none"),
-                        ("--spread", "169h"), ("--cache-key-file", self.log),
+        for options in (("--spread", "169h"), ("--cache-key-file", self.log),
                         ("--cache-file", self.log, "--cache-key-file", self.log)):
             self.assertEqual(self.once(*options)[:2], (2, ""), options)
 

@@ -341,7 +341,7 @@ class ChangesTest(TemplateCase):
     def test_a_signal_follows_secrets_and_instances(self):
         self.rotate("old")
         self.start(self.template("{{secret.PW}}{{#service.WEB}} {{port}}{{/service.WEB}}\n"),
-                   "--secret", self.id_ + "#password=PW", "--follow-secrets", "--spread", "0",
+                   "--secret", self.id_ + "#password=PW", "--spread", "0",
                    "--on-change", "signal:HUP",
                    script='show() { cat %s >>"$LOG"; }; trap show HUP; show; '
                           'while :; do sleep 600 & wait; done' % self.out)

@@ -213,7 +213,7 @@ class FlagImportTest(ServerTest):
         many = {"f%04d" % i: {"variants": {"a": i}} for i in range(3000)}
         rules = {"staff": {"ends_with": [{"var": "email"}, "@example.com"]}}
         got = bring({"flags": many, "$evaluators": rules}, "&change_log=moved")
-        self.assertEqual((got["changed"], got["added"], "batch" in got), (3001, 3001, True))
+        self.assertEqual((got["changed"], got["added"]), (3001, 3001))
         many["f0007"] = {"variants": {"a": 8}}
         del many["f0008"]
         got = bring({"flags": many}, "&replace=true")

@@ -699,7 +699,7 @@ class Steps:
                 f"/v1/export?format=json&own=false&prefix={prefix}&{where}",
                 f"/v1/export?format=env&prefix={prefix}&{where}",
                 f"/spring/{key[:3]}/{config.scope}", "/v1/timeline?limit=10", "/v1/drafts",
-                f"/v1/drafts/{draft}", "/v1/rollouts?limit=3", "/v1/batches", f"/v1/flags?{where}",
+                f"/v1/drafts/{draft}", "/v1/rollouts?limit=3", f"/v1/flags?{where}",
                 f"/v1/flags/{flag}?{where}", f"/v1/flags/{flag}?history=true&{where}",
                 "/v1/services/" + service, "/sd/prometheus", "/eureka/apps")
         posts = (f"/ofrep/v1/evaluate/flags?{where}", f"/ofrep/v1/evaluate/flags/{flag}?{where}",

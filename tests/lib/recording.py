@@ -23,7 +23,7 @@ VARYING_FIELDS = re.compile("(%s)$" % "|".join((
     r"Configs/(.*\.7|(List|Watch) \w+ body\.2|Delete \w+ body\.1)\[0\]",
     r"\.(token|accessor|role_id|secret_id\w*|random_bytes)|/(lock/lock|election/\w+) .*\.key",
     r"/v1/changes\S+ [\w ]+ body|/lease/timetolive .*\.TTL|\.data\.ttl|/renew .*lease_duration",
-    r"(draft|rollout|batch|propose_change).*\.id| body\.id|/spring/.*\.version")))
+    r"(draft|rollout|propose_change).*\.id| body\.id|/spring/.*\.version")))
 VARYING_TEXT = re.compile("|".join((
     r"\d{4}-\d\d-\d\dT[\d:.]+Z|(?<=127\.0\.0\.1:)\d{5}|(?<=-----\n)[^-]+",  # times, ports, PEM
     r'((?<=cm[kj]_)|(?<=hvs\.)|(?<=access=)|(?<=vault:v\d:)|(?<="role_id":"))[^"]+',

@@ -135,9 +135,6 @@ REST = [
              dict(flags={"{t}": dict(FLAG, variants=dict(on="v{n}", off=""))}), WRITE),
     *of_rest("IMPORT", "POST", "/v1/import?format=flags&replace=true&" + E,
              dict(flags={"{t}": FLAG}), ROOT_ONLY),
-    *of_rest("BATCHES", "GET HEAD", "/v1/batches", None, KNOWN),
-    *of_rest("BATCH", "GET HEAD", "/v1/batches/1", None, ROOT_ONLY),    # who asked for it, too
-    *of_rest("BATCH", "POST", "/v1/batches/1:resume", None, ROOT_ONLY),
     *of_rest("EXPORT", "GET HEAD", "/v1/export?format=json&prefix={p}&" + E, None, READ),
     *of_rest("DOCUMENT", "GET HEAD", "/v1/document?prefix={p}&" + E, None, READ),
     # What all applications share has to be readable, too.

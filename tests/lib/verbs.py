@@ -161,10 +161,6 @@ import configs.json
 import spring spring
 export
 undo 2
-batch list
-batch show 1
-batch resume 1
-batch undo 1
 schema get typed
 schema set other schema.json
 schema list
@@ -403,7 +399,7 @@ service deregister none
 service-account key revoke robot 00000000
 draft approve 999
 project create team
-project set none --strict
+project set none --approvals 1
 project member add team none --as viewer
 project key add team --environment none
 member remove 1

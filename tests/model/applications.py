@@ -61,7 +61,7 @@ class RunApplication:
     def __init__(self, app, variables):
         self.seen, self.allowed, self.first = [], [], None
         self.process = subprocess.Popen(
-            [confman_bin(), "run", "--client", app.name, "--follow-secrets", "--spread", "0s",
+            [confman_bin(), "run", "--client", app.name, "--spread", "0s",
              *(f"--label={name}={value}" for name, value in labels(app).items()),
              "--on-change", "restart" if app.kind == "restart" else "exec:" + PRINT,
              "--", "/bin/sh", "-c", PRINT + "; exec sleep 86400"],

@@ -38,7 +38,7 @@ def prepare(node):
         "busy.f%d" % i: dict(FLAG, targeting={"if": [{"in": [{"var": "targetingKey"}, names]},
                                                      "on", None]})
         for i, names in enumerate(users)}))
-    root.post("import?format=json&environment=prod&prefix=busy/&wait=true",
+    root.post("import?format=json&environment=prod&prefix=busy/",
               {"k%d" % i: i for i in range(OBJECTS)})
     root.put("config/other/small?environment=prod", dict(value=1))
     return keys

@@ -188,7 +188,7 @@ def configs(options: argparse.Namespace) -> None:
         node.rest.put("environments/prod", {"parent": "default"})
         node.rest.put("environments/other", {})
         values = {"g%d/k%d" % (i // 100, i): i for i in range(100000)}
-        status, _ = ask(node.port, "POST", "/v1/import?format=json&prefix=app/&wait=true", values)
+        status, _ = ask(node.port, "POST", "/v1/import?format=json&prefix=app/", values)
         assert status == 200, status
         print("the longest turn with 100,000 configs")
         measure(node, options, change_config, [(node.port, "GET", path) for path in CONFIGS]

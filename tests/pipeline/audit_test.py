@@ -76,7 +76,7 @@ class CommandTest(Commands):
         self.assertEqual(out, 'A=1\nB=\'["x"]\'\n')
         many = self.file("many.json", json.dumps({"k%d" % i: i for i in range(130)}))
         self.assertIn("changed: 130", self.run_cli("import", many, *below))
-        self.assertIn("changed: 0", self.run_cli("import", many, *below, "--partial"))
+        self.assertIn("changed: 0", self.run_cli("import", many, *below))
         self.assertEqual(len(self.run_cli("export", self.name("k")).splitlines()), 130)
         self.assertRegex(self.run_cli("import", self.file("bad.env", "A=1\nB\n"), status=1),
                          r"import of \S*bad.env: line 2, column \d+: ")
@@ -133,7 +133,7 @@ class AuditTest(Commands):
         out = self.run_cli("audit", mine, "--limit", "2")
         self.assertEqual([json.loads(s)["put"] for s in out.splitlines()],
                          [[mine + "k4"], [mine + "k3"]])
-        self.assertEqual(len(self.run_cli("audit", mine, "--all-members").splitlines()), 5)
+        self.assertEqual(len(self.run_cli("audit", mine).splitlines()), 5)
         for bad in ("?since=x", "?limit=0", "?limit=1001", "?format=x", "?unknown=1"):
             self.assertEqual(curl(self.node.url + "/v1/audit" + bad).status, 400)
 
@@ -147,7 +147,6 @@ class AuditTest(Commands):
                                   capture_output=True, text=True, timeout=30, check=True).stderr
         self.assertEqual(warnings(), "")
         self.assertRegex(warnings("--limit", "1"), r"stopped early.* --until \d{4}-")
-        self.assertIn("stopped early", warnings("--limit", "1", "--all-members"))
 
     def test_values_are_not_told(self):
         self.put("v", "a-marker")

@@ -19,7 +19,7 @@ LONGEST_ENVIRONMENT = "e" * 50
 # Characters that grow when they are written as JSON, YAML, a URL or a shell word.
 ESCAPED = "\"\\'\x01\x7f\n$%"
 LISTS = ("/v1/config", "/v1/config?resolve=true", "/v1/keys", "/v1/environments", "/v1/schemas",
-         "/v1/guards", "/v1/diff?from=1", "/v1/batches", "/v1/drafts", "/v1/rollouts", "/v1/flags",
+         "/v1/guards", "/v1/diff?from=1", "/v1/drafts", "/v1/rollouts", "/v1/flags",
          "/v1/secrets", "/v1/timeline", "/v1/quotas", "/v1/sinks", "/v1/services", "/v1/mesh",
          "/v1/service-accounts", "/v1/status", "/v1/export?format=json", "/v1/export?format=yaml",
          "/v1/export?format=env")
@@ -203,8 +203,7 @@ class MalformedRecordsTest(BoundaryCase):
             self.write_everywhere(value)
             self.read_lists()
             for path in ("config/x?resolve=true", "config/x?environment=x", "history/x", "flags/x",
-                         "schemas/x", "guards/x", "environments/x", "drafts/1", "batches/1",
-                         "rollouts/1"):
+                         "schemas/x", "guards/x", "environments/x", "drafts/1", "rollouts/1"):
                 self.answered("GET", "/v1/" + path)
             self.answered("GET", "/spring/x/x")
             self.answered("POST", "/ofrep/v1/evaluate/flags", {"context": {}})

@@ -250,13 +250,24 @@ class WriteOptions(unittest.TestCase):
         self.rest(200, "GET", "config/edited?environment=test")
         self.rest(404, "GET", "config/edited")
 
-    def test_undo_of_a_batch_in_another_environment(self):
-        body = dict(batch=self.rest(200, "POST", "import?format=json&environment=bulk",
-                                    {f"k{i}": i for i in range(200)})["batch"])
+    def test_undo_in_another_environment(self):
+        body = dict(undo=self.rest(200, "POST", "import?format=json&environment=bulk",
+                                   {f"k{i}": i for i in range(200)})["revision"])
         for other in "default", "bul":
-            self.rest(400, "POST", "rollback?force=true&environment=" + other, body)
+            self.rest(404, "POST", "rollback?force=true&environment=" + other, body)
         for query in "dry_run=true", "environment=bulk":
             self.assertEqual(self.rest(200, "POST", "rollback?" + query, body)["changed"], 200)
+
+    def test_deleted_parameters_are_refused(self):
+        draft = self.rest(201, "POST", "import?format=json&as=draft", dict(deleted=1))["id"]
+        for path, body in (("import?format=json&partial=true", dict(deleted=1)),
+                           ("import?format=json&wait=true", dict(deleted=1)),
+                           ("rollback?wait=false", dict(key="deleted", version=1)),
+                           ("promote?wait=false", {"from": "default", "to": "bulk"}),
+                           (f"drafts/{draft}:publish?wait=false", {})):
+            self.assertIn("unknown query parameter", self.rest(400, "POST", path, body)["detail"])
+        self.rest(404, "GET", "config/deleted")
+        self.rest(404, "GET", "batches")
 
     def test_keys_of_a_lease_as_json(self):
         lease = json.loads(self.cli("lease grant 1h --json").stdout)["id"]

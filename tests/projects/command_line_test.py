@@ -63,7 +63,7 @@ class Projects(CliTest):
         self.type("root", "project set mail --approvals 3")
         after = self.json("root", "project show mail")
         self.assertEqual(after, dict(before, approvals=3, version=after["version"]))
-        after = self.json("root", "project set mail --review '' --strict --force")
+        after = self.json("root", "project set mail --review '' --force")
         self.assertEqual([after[name] for name in ("review", "strict", "approvals", "services")],
                          [[], True, 3, ["a", "b"]])
 
@@ -71,7 +71,7 @@ class Projects(CliTest):
         before = self.json("root", "project list")
         for line, status, said in (("create shop --review dev", 1, "exists"),
                                    ("create Shop", 1, "lower-case"),
-                                   ("set shpo --strict", 1, "project"),
+                                   ("set shpo --approvals 2", 1, "project"),
                                    ("set shop", 2, "give a setting"),
                                    ("set shop --review qa", 1, "qa"),
                                    ("member add shop root", 2, "--as"),

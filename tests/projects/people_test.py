@@ -190,5 +190,5 @@ class Upgrade(unittest.TestCase):
         self.assertIn("auditor@mail", root.expect(409, "POST", "projects/mail/members", eve).json[
             "detail"])
         root.delete("roles/auditor@mail")
-        root.put("projects/mail", dict(strict=True))
+        root.put("projects/mail", dict(approvals=1))
         root.post("projects/mail/members", eve)

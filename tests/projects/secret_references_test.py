@@ -43,7 +43,7 @@ class Case(ProjectTest):
         log = os.path.join(self.node.folder, self.name)
         process = subprocess.Popen(
             [confman_bin(), "run", "--endpoint", self.node.endpoint, "--token",
-             self.shop.tokens["dev"], "--prefix", self.key + "/", "-e", "dev", "--follow-secrets",
+             self.shop.tokens["dev"], "--prefix", self.key + "/", "-e", "dev",
              "--spread", "0", "--", "sh", "-c", APPLICATION],
             env=dict(os.environ, LOG=log, NAME="app", HOST="-"), stdin=subprocess.DEVNULL)
         self.addCleanup(process.wait)

@@ -579,7 +579,7 @@ class ApplicationTest(Case):
         log = os.path.join(self.node.folder, self.name)
         process = subprocess.Popen(
             [confman_bin(), "run", "--endpoint", self.node.endpoint, "--token",
-             self.billing.tokens["dev"], "--prefix", self.ours + "/", "--follow-secrets",
+             self.billing.tokens["dev"], "--prefix", self.ours + "/",
              "--on-change", "restart", "--spread", "0", "--", "sh", "-c",
              'echo "$PASSWORD" >> "$0"; exec sleep 600', log], stdin=subprocess.DEVNULL)
         self.addCleanup(process.wait)

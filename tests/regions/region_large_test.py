@@ -103,12 +103,11 @@ def test_a_directory_can_wait_for_a_global_quorum(tmp_path: pathlib.Path) -> Non
         assert eu.get("config/k")["value"] == 1
 
 
-def test_an_undo_and_a_batch_name_the_same_change_everywhere(federation: Federation) -> None:
+def test_an_undo_names_the_same_change_everywhere(federation: Federation) -> None:
     us = federation.regions[1]
     us.do("POST", IMPORT, values("undone", 300, "a"))
-    batch = us.do("POST", IMPORT + "&wait=false", values("undone", 300, "b")).json
-    assert us.get("batches/%d" % batch["id"])["changed"] == 300
-    assert us.ask("POST", "rollback", dict(undo=batch["revision"])).json["code"] == \
+    done = us.do("POST", IMPORT, values("undone", 300, "b")).json
+    assert us.ask("POST", "rollback", dict(undo=done["revision"])).json["code"] == \
         "region_elsewhere"
     federation.settle()
     us.do("POST", "rollback", us.get("timeline?prefix=undone")["items"][0]["undo"])

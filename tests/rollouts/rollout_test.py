@@ -459,7 +459,7 @@ class DoorsTest(Base):
         for path, body in (("import?format=json&", {"app/a": "old"}),
                            ("import?format=json&", {"app/a": "old", **large}),  # large
                            ("import?format=json&", {"app/a": "old", **large}),  # no changes
-                           ("import?format=json&wait=false&",
+                           ("import?format=json&",
                             {"app/a": "old", **dict.fromkeys(large, "1")}),
                            ("import?format=json&replace=true&prefix=app/&",
                             dict(a="old", b="own", c2=2, d="${app/a}+${app/b}")),

@@ -40,7 +40,7 @@ class SealedMemberTest(SecretsCase):
         instances = {"reference": (both, ()), "option": (both, by_option),
                      "alone": (self.sealed.endpoint, ())}
         for name, (endpoint, options) in instances.items():
-            alone = self.start("--follow-secrets", "--spread", "0", *options, name=name,
+            alone = self.start("--spread", "0", *options, name=name,
                                endpoint=endpoint)
         for name in instances:
             self.await_line("start %s - first" % name)

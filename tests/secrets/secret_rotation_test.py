@@ -249,7 +249,7 @@ class RunTest(SecretsCase):
         self.call("PUT", shared, {"value": "@one"})
         self.config("password", self.reference() + "${shared-%s}" % self.id_)
         for name in "ab":
-            self.start("--follow-secrets", "--spread", "24h", name=name)
+            self.start("--spread", "24h", name=name)
         self.await_states(*[("running", False)] * 2)
         self.rotate("second")
         wait_until(lambda: sorted(self.states()) == [("behind", True), ("running", False)], 60,
@@ -261,7 +261,7 @@ class RunTest(SecretsCase):
     def test_a_signal_does_not_deliver_a_variable(self):
         self.rotate("first")
         self.config("password", self.reference())
-        process = self.start("--follow-secrets", "--on-change", "signal:HUP", script=(
+        process = self.start("--on-change", "signal:HUP", script=(
             'trap "echo hup >>$LOG" HUP; echo start >>$LOG; while :; do sleep 600 & wait; done'))
         self.await_states(("running", False))
         self.await_line("start")
@@ -274,7 +274,7 @@ class RunTest(SecretsCase):
 
     def test_a_version_with_the_same_value_restarts_nothing(self):
         self.rotate("first")
-        self.start("--follow-secrets", "--secret", self.id_ + "#password=PASSWORD")
+        self.start("--secret", self.id_ + "#password=PASSWORD")
         self.await_states(("running", False))
         self.await_line("start app - first")
         self.rotate("first")
@@ -286,7 +286,7 @@ class RunTest(SecretsCase):
         self.config("password", self.reference())
         by_option = ("--map", self.id_ + "/password=", "--secret", self.id_ + "#password=PASSWORD")
         for i in range(10):
-            self.start("--follow-secrets", "--spread", "8s", *(by_option if i % 2 else ()),
+            self.start("--spread", "8s", *(by_option if i % 2 else ()),
                        "--cache-file", os.path.join(self.folder, "cache%d" % i), name=str(i))
         self.await_states(*[("running", False)] * 10)
         wait_until(lambda: len(read_lines(self.log)) == 10, 60, "all have started")

@@ -458,7 +458,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     struct agent_sync *s = &a->sync;
     if (s->step != STEP_ADDRESS && s->step != STEP_MAINTENANCE &&
         !http1_response_header(r, CONSUL_QUORUM_HEADER).len)
-        return "the server is not a confman member, or is older than release 0.4";
+        return "the server is not a confman member, or is older than release 0.5";
     if (s->step == STEP_ALIVE) {
         AGENT_LOG("node \"%.*s\" is registered at %s%s", SPAN_ARG(a->node), a->address,
                   s->record_unsent ? "; its address and metadata are updated once there is a quorum"

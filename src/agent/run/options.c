@@ -44,7 +44,7 @@ static int take_action(const struct options *o, struct on_change *change)
 
 static int check_program(const struct options *o, const struct on_change *change)
 {
-    static const char *const lasting[] = { "on-change", "follow-secrets", "spread" };
+    static const char *const lasting[] = { "on-change", "spread" };
     bool once = option_flag(o, "once");
     if (o->command)
         return once ? cli_error(EXIT_USAGE, "run: --once starts no program; to start one and "
@@ -81,10 +81,8 @@ static int check_repeated_keys(const struct options *o, const char *option)
 
 static int check_secret_options(const struct options *o, const struct on_change *change)
 {
-    bool follows = option_flag(o, "follow-secrets");
-    if (change->action == ACTION_NONE && (follows || option_given(o, "spread")))
-        return cli_error(EXIT_USAGE, "run: --%s cannot be used with --on-change none",
-                         follows ? "follow-secrets" : "spread");
+    if (change->action == ACTION_NONE && option_given(o, "spread"))
+        return cli_error(EXIT_USAGE, "run: --spread cannot be used with --on-change none");
     if (option_number(o, "spread") > SPREAD_MAX_S)
         return cli_error(EXIT_USAGE, "run: --spread must be at most 7 days");
     return EXIT_DONE;

@@ -25,8 +25,6 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_DIFF,
         ROUTE_GUARDS,
         ROUTE_GUARD,
-        ROUTE_BATCHES,
-        ROUTE_BATCH,
         ROUTE_EXPORT,
         ROUTE_WATCH,
         ROUTE_ACCOUNTS,
@@ -187,7 +185,7 @@ enum err rest_translate_revisions(const struct rest_call *c, const struct machin
         return ERR_OK;
     if (c->change->draft && c->change->draft->revision)
         return draft_by_edit(c->change->draft, m->kv, arena, http, detail);
-    if (c->change->undo && c->change->undo->revision && !c->change->undo->batch)
+    if (c->change->undo && c->change->undo->revision)
         return http_refuse(detail, ERR_REGION_ELSEWHERE,
                            "each region counts its own revisions: give the time that the timeline "
                            "shows for the undo, or the home's revision with consistency=home");

@@ -6,7 +6,7 @@
 #include "base/text.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { TOKEN_BYTES_MAX = 16 << 10, BATCH_PAGE_MAX = 100, TIMELINE_PAGE_MAX = 500 };
+enum { TOKEN_BYTES_MAX = 16 << 10, TIMELINE_PAGE_MAX = 500 };
 
 static const struct list {
     const char *field, *key, *limit, *cursor, *next;
@@ -64,9 +64,7 @@ static struct span name_before(struct span prefix, struct arena *arena)
 static struct span translate_query(struct span query, const struct rest_page *p, int route,
                                    struct arena *arena)
 {
-    size_t most = route == ROUTE_BATCHES    ? BATCH_PAGE_MAX
-                  : route == ROUTE_TIMELINE ? TIMELINE_PAGE_MAX
-                                            : REST_PAGE_MAX;
+    size_t most = route == ROUTE_TIMELINE ? TIMELINE_PAGE_MAX : REST_PAGE_MAX;
     struct buf b;
     buf_open(&b, arena->alloc);
     /* Strip leading '&' characters, so that a query without parameters is an empty string. Routes

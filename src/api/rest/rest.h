@@ -20,7 +20,6 @@
 #include "base/err.h"
 #include "base/span.h"
 #include "core/flagset/flagset.h"
-#include "core/config/change/batch.h"
 #include "core/config/config.h"
 #include "core/machine/machine.h"
 
@@ -58,7 +57,6 @@ struct rest_call {
     struct trial *trial; /* a schema and a value to test against it */
     struct directory_options *apply;
     struct audit_query *audit;
-    struct batch_request *batch;
     struct can_i_query *can_i;
     struct database_request *database;
     struct delivery_query *deliveries;
@@ -93,7 +91,6 @@ struct rest_call {
     struct span token_region;         /* that a watch token names; "": none */
     int64_t confirm_deletions;        /* the caller allows so many deletions of shared keys */
     uint8_t consistency;              /* enum consistency (api/rest/admin/region.h) */
-    bool returns;                     /* a large change gets the response of a batch */
     int64_t now_ms;                   /* filled in by the node: since 1970 */
     struct span ticket;          /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags;      /* likewise */

@@ -174,7 +174,7 @@ static enum err check_unused_body(const struct http_request *http, const struct 
 {
     struct jdoc *body;
     struct jdoc_fault error;
-    bool unused = c->deletes || c->route == ROUTE_LOGOUT || c->route == ROUTE_BATCH ||
+    bool unused = c->deletes || c->route == ROUTE_LOGOUT ||
                   ((c->route == ROUTE_DATABASE || c->route == ROUTE_ROTATION) &&
                    span_is(http->method, "POST"));
     if (!http->body.len || !unused || jdoc_read(http->body, arena, &body, &error) != ERR_OK ||

@@ -38,17 +38,17 @@ const struct cli_term *cli_find_term(const char *word); /* also by its plural; N
 extern const struct cli_command project_command, config_command, environment_command, run_command,
     deliveries_command, diff_command, apply_command, plan_command, validate_command,
     rollback_command, promote_command, draft_command, rollout_command, import_command,
-    export_command, undo_command, batch_command, schema_command, guard_command, flag_command,
-    segment_command, secret_command, database_command, rotation_command, service_command,
-    agent_command, mesh_command, put_command, get_command, del_command, watch_command, txn_command,
-    lease_command, lock_command, elect_command, compact_command, context_command, login_command,
-    logout_command, whoami_command, who_can_command, passwd_command, auth_command, user_command,
-    role_command, service_account_command, approle_command, issuer_command, quota_command,
-    cluster_command, status_command, doctor_command, settings_command, member_command,
-    value_command, region_command, snapshot_command, seal_command, timeline_command, audit_command,
-    alarm_command, hash_command, defrag_command, sink_command, mirror_command, completion_command,
-    init_command, join_command, join_token_command, ca_command, reset_root_command, sync_command,
-    pki_command, certificate_command;
+    export_command, undo_command, schema_command, guard_command, flag_command, segment_command,
+    secret_command, database_command, rotation_command, service_command, agent_command,
+    mesh_command, put_command, get_command, del_command, watch_command, txn_command, lease_command,
+    lock_command, elect_command, compact_command, context_command, login_command, logout_command,
+    whoami_command, who_can_command, passwd_command, auth_command, user_command, role_command,
+    service_account_command, approle_command, issuer_command, quota_command, cluster_command,
+    status_command, doctor_command, settings_command, member_command, value_command, region_command,
+    snapshot_command, seal_command, timeline_command, audit_command, alarm_command, hash_command,
+    defrag_command, sink_command, mirror_command, completion_command, init_command, join_command,
+    join_token_command, ca_command, reset_root_command, sync_command, pki_command,
+    certificate_command;
 
 /* shared_options.c */
 extern const struct cli_option opt_lease, opt_prev_kv, opt_ignore_value, opt_ignore_lease,

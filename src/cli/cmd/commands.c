@@ -66,7 +66,7 @@ const struct cli_command *const cli_commands[] = {
     &settings_command,
     &member_command, &value_command, &region_command, &snapshot_command, &seal_command,
     &timeline_command, &audit_command, &alarm_command, &hash_command, &defrag_command,
-    &sink_command, &mirror_command, &etcd_command, &completion_command, &batch_command,
+    &sink_command, &mirror_command, &etcd_command, &completion_command,
     &version_command, NULL
 };
 /* clang-format on */

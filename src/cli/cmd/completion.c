@@ -114,22 +114,22 @@ enum { NAMES_MAX = 1000, WAIT_MS = 1000 };
 
 static const struct source {
     const char *of, *path;     /* `of` is a command or an option */
-    const char *list, *member; /* of the route's own response; without a member, items are texts */
+    const char *list, *member; /* of the response; without a member, items are texts */
     /* How the server learns what was typed: from name_prefix, from the route's own parameter
      * `prefix`, or not at all, because the items are the newest numbers or only a few. */
     enum { BY_NAME, BY_PREFIX, UNFILTERED } filter;
 } sources[] = {
-    { "project", "/v1/projects", "projects", "name", BY_NAME },
+    { "project", "/v1/projects", "items", "name", BY_NAME },
     { "config", "/v1/config?limit=200", "items", "key", BY_PREFIX },
     { "flag", "/v1/flags", "flags", "name", BY_PREFIX },
     { "segment", "/v1/segments", "segments", "name", BY_PREFIX },
-    { "secret", "/v1/secrets", "names", NULL, BY_NAME },
+    { "secret", "/v1/secrets", "items", NULL, BY_NAME },
     { "schema", "/v1/schemas", "items", "key", BY_NAME },
     { "guard", "/v1/guards", "items", "key", BY_NAME },
-    { "service", "/v1/services", NULL, NULL, BY_NAME },
-    { "user", "/v1/users", "users", "name", BY_NAME },
-    { "role", "/v1/roles", "roles", "name", BY_NAME },
-    { "service-account", "/v1/service-accounts", "service_accounts", "name", BY_NAME },
+    { "service", "/v1/services", "items", NULL, BY_NAME },
+    { "user", "/v1/users", "items", "name", BY_NAME },
+    { "role", "/v1/roles", "items", "name", BY_NAME },
+    { "service-account", "/v1/service-accounts", "items", "name", BY_NAME },
     { "draft", "/v1/drafts", "items", "id", UNFILTERED },
     { "rollout", "/v1/rollouts", "items", "id", UNFILTERED },
     { "watch", "/v1/projects/", "metrics", "name", UNFILTERED }, /* of the selected project */
@@ -240,15 +240,10 @@ static void offer_names(const struct typed *t, const char *of)
     path_query(&path, "environment", option_text(&t->o, "environment"));
     if ((s->filter == BY_NAME ? door_read_names(&o, &path, prefix, NAMES_MAX, &answer)
                               : door_read(&o, "GET", &path, SPAN_NONE, &answer)) == EXIT_DONE) {
-        const json_t *list = json_object_get(answer, "items"), *item;
-        if (!list)
-            list = s->list ? json_object_get(answer, s->list) : answer;
+        const json_t *item;
         size_t i;
-        const char *name;
-        if (json_is_object(list)) /* by name */
-            json_object_foreach((json_t *)(uintptr_t)list, name, item) offer_text(name, last(t));
-        else
-            json_array_foreach(list, i, item) offer_item(item, s->member, below, stem, last(t));
+        json_array_foreach(json_object_get(answer, s->list), i, item)
+            offer_item(item, s->member, below, stem, last(t));
     }
     if (answer && o.project && strcmp(s->path, "/v1/environments") == 0)
         offer_own_environments(t, &o);

@@ -5,8 +5,6 @@
 
 /* Runs `confman import KIND SOURCE`. */
 int import_from_external_system(const struct options *o, struct arena *arena);
-/* Warns that --partial has no effect on this import. */
-void import_warn_partial_ignored(const struct options *o);
 int cli_run_secret_import_command(const struct options *o, struct arena *arena);
 /* Converts another system's export. Adds the flags to `flags` by name, in confman's format, and
  * sets *shared to their shared rules, or to NULL. Returns the number of flags that could not be

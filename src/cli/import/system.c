@@ -33,7 +33,7 @@ enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 /* With --follow, every COMPARE_EVERY-th pass sends all data, even what is unchanged at the source.
  * That finds edits that were made in confman, and with --overwrite reverts them. */
 enum { COMPARE_EVERY = 5 };
-enum { DRY = 1, REPLACE = 2, SHOW = 4, NO_RETYPE = 8 };
+enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
     const char *name, *scheme, *example;
@@ -164,7 +164,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
     path_query(&path, "keep", how & REPLACE && must_keep_labels(m) ? LABEL_MARK : NULL);
     /* Spring's profiles override values whatever their types. */
-    bool retypes = m->kind->read == import_read_spring_cloud_config && !(how & NO_RETYPE);
+    bool retypes = m->kind->read == import_read_spring_cloud_config;
     path_query(&path, "retype", retypes ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
     if (how & DRY && json_object_get(m->missing, environment_of(id)))
@@ -172,11 +172,8 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
     write_unit(m, id, &body);
-    cli_suppress_http_errors_containing(retypes ? "unknown query parameter" : NULL);
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
                             : cli_send_bulk_write(m->o, &path, buf_all(&body), &answer);
-    if (cli_suppress_http_errors_containing(NULL)) /* A member of 0.4 does not compare types. */
-        status = send_unit(m, id, how | NO_RETYPE, changed);
     *changed += jsonr_get_integer(answer, "changed");
     if (json_object_get(m->owned, id)) {
         m->added += jsonr_get_integer(answer, "added");
@@ -546,16 +543,9 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_partial_ignored(const struct options *o)
-{
-    if (option_flag(o, "partial"))
-        cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
-}
-
 int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_partial_ignored(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;
@@ -567,8 +557,6 @@ int import_from_external_system(const struct options *o, struct arena *arena)
         status = import_migrate_from_consul(&m.h);
     else if (option_text_if_declared(o, "only"))
         status = cli_error(EXIT_USAGE, "import consul: --only needs --to");
-    else if (option_flag_if_declared(o, "hold-locks"))
-        status = cli_error(EXIT_USAGE, "import consul: --hold-locks needs --to");
     else if (!m.mirrors || (status = read_marker(&m)) == EXIT_DONE)
         status = run(&m);
     json_decref(m.owned);

@@ -490,13 +490,9 @@ struct change_set {
     struct span emergency;   /* the reason of an emergency change; otherwise empty */
     int64_t emergency_draft; /* the draft that records it */
     bool is_planned; /* `list` has the final types and flag definitions, which must not change */
-    /* True if the request allows partial success. The server nevertheless applies all changes or
-     * none. The only effect is that the response has a list of unapplied changes, which is always
-     * empty. */
-    bool partial;
-    bool gathers; /* The set may exceed TXN_CHANGES_MAX, or cover many keys. */
-    bool is_wide; /* It reads too many keys for a compare of each, so it counts as large. */
-    bool large;   /* It does, and must be planned in steps. */
+    bool gathers;    /* The set may exceed TXN_CHANGES_MAX, or cover many keys. */
+    bool is_wide;    /* It reads too many keys for a compare of each, so it counts as large. */
+    bool large;      /* It does, and must be planned in steps. */
     /* Has planned the set in steps, or is NULL. Its result replaces a call of `plan`. */
     struct change_planner *planner;
     bool is_validated;            /* The planner has validated `txn`. */

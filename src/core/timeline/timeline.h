@@ -74,7 +74,6 @@ struct timeline_item *const *timeline_page(const struct timeline *t, size_t *n, 
 struct undo {
     int64_t revision, at_ms;    /* One of them names the event. A time is valid in every region. */
     struct timeline_query only; /* As in the timeline, the event has only the matching changes. */
-    int64_t batch;              /* If set, the revision must have this ID, and is undone whole. */
     /* The plan's own notes. They concern only the past, so they hold when it is repeated. */
     enum { UNDO_NEW, UNDO_FROM_HISTORY, UNDO_FROM_KEYS } source;
     struct timeline_position found;

@@ -1,7 +1,6 @@
 /* Plans the undo of one event: each key that it changed gets the version that it had before. */
 #include "base/format.h"
 #include "base/number.h"
-#include "core/config/change/batch.h"
 #include "core/config/change/flag_write.h"
 #include "core/config/change/segments.h"
 #include "core/timeline/timeline.h"
@@ -60,12 +59,7 @@ static bool is_selected(const struct undoing *x, struct span key)
 {
     bool matches = timeline_query_matches_key(&x->u->only, key);
     bool is_readable = config_caller_may_read(x->c->world, key);
-    if (x->u->batch && !is_readable)
-        refuse(x, ERR_PERMISSION_DENIED, err_native_text(ERR_PERMISSION_DENIED));
-    else if (x->u->batch && !matches)
-        refuse(x, ERR_BAD_REQUEST,
-               "it has changes outside this environment; omit environment to undo all of them");
-    else if (matches && !is_readable)
+    if (matches && !is_readable)
         warn(x, "it also changed objects that you may not read, and those stay as they are");
     /* If this depended on the filter, the kind of refusal would spell out a hidden name. */
     x->u->has_unreadable |= !is_readable;
@@ -101,7 +95,7 @@ static void undo_write(const struct undoing *x, const struct kv_version *v)
 {
     struct span key = kv_key(v);
     const struct kv_version *last = NULL, *was = NULL;
-    if (kind_of(key) == KINDS || (x->u->batch && batch_id_of(v, false) != x->u->batch))
+    if (kind_of(key) == KINDS)
         return;
     /* A revision can write a key twice, and sharing a key with regions stores it again. */
     (void)kv_distinct_versions(x->kv, key, v->mod_revision, &last, 1);
@@ -202,7 +196,7 @@ enum err undo_plan(struct change_set *c, const struct kv *kv, struct arena *aren
     struct undo *u = c->undo;
     const struct undoing x = { c, u, kv, arena };
     if (u->revision > kv_revision(kv))
-        return u->batch ? ERR_BATCH_NOT_FOUND : ERR_REVISION_FUTURE;
+        return ERR_REVISION_FUTURE;
     if (u->source == UNDO_NEW)
         u->source = u->revision && u->revision > kv_compact_revision(kv) ? UNDO_FROM_HISTORY
                                                                          : UNDO_FROM_KEYS;
@@ -213,8 +207,8 @@ enum err undo_plan(struct change_set *c, const struct kv *kv, struct arena *aren
     bool is_last = !c->window.until.len && c->window.section + 1 >= c->window.n_sections;
     if (!is_last || u->found.revision || c->n_faults)
         return ERR_OK;
-    if (u->has_unreadable || u->batch)
-        return u->batch ? ERR_BATCH_NOT_FOUND : ERR_PERMISSION_DENIED;
+    if (u->has_unreadable)
+        return ERR_PERMISSION_DENIED;
     refuse(&x, ERR_CONFIG_NOT_FOUND,
            "the history has no such change of a config, flag, segment, schema or environment; "
            "confman timeline lists the changes");

@@ -329,9 +329,6 @@ static struct span scanned_prefix(const struct call *call)
     case ROUTE_DRAFTS:
     case ROUTE_DRAFT:
         return keys_prefix(KEYS_DRAFT);
-    case ROUTE_BATCHES:
-    case ROUTE_BATCH:
-        return keys_prefix(KEYS_BATCH);
     case ROUTE_ROLLOUTS:
     case ROUTE_ROLLOUT:
     case ROUTE_ROLLOUT_CLIENTS:

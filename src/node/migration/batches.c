@@ -1,8 +1,9 @@
 /* Ends the batches of release 0.4 (core/config/change/batch.h). The changes that one has not
  * written become drafts of its author, who decides whether they are still wanted. Only the batch's
- * description stays, for clients that poll it. */
+ * description stays, which says what became of it. */
 #include "api/rest/change/transaction.h"
 #include "base/format.h"
+#include "core/config/change/batch.h"
 #include "core/config/change/flag_write.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
@@ -171,7 +172,7 @@ bool migrate_batches(struct node *n, struct txn *t, struct span *author)
 {
     const struct kv *kv = n->machine.kv;
     struct batch *all = ARENA_ARRAY(t->arena, struct batch, BATCHES_STORED_MAX);
-    for (size_t i = batch_list(kv, 0, t->arena, all); i--;) {
+    for (size_t i = batch_list(kv, t->arena, all); i--;) {
         struct batch *b = &all[i];
         struct ending x = { { n, kv_author(kv, b->head) }, kv, t, b };
         bool is_unfinished = b->state == BATCH_RUNNING || b->state == BATCH_STOPPED;

@@ -112,8 +112,9 @@ static enum err check_role_exists(struct project_call *c)
         arena_format(c->arena,
                      "the project has no auditors, because another role was named %.*s before the "
                      "upgrade; root can delete that role, and then run confman project set %.*s "
-                     "--strict",
-                     SPAN_ARG(role), SPAN_ARG(asked->name)));
+                     "--approvals %lld",
+                     SPAN_ARG(role), SPAN_ARG(asked->name),
+                     (long long)c->change.project.approvals));
 }
 
 /* Notes the roles that the change can take away. A group's members are unknown once it is gone. */

@@ -25,7 +25,6 @@ void directories_handle_rest(struct call *call);
 void transaction_on_rest_reply(struct call *call, const struct reply *reply);
 
 extern const struct subsystem large_subsystem; /* plans large changes in steps */
-void batches_handle_rest(struct call *call);
 
 /* Evaluation counts of flags. */
 extern const struct subsystem flag_usage_subsystem;

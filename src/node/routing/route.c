@@ -407,10 +407,9 @@ static void classify_rest(struct routing_call_state *x)
 {
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
-    /* The ID of a batch holds a revision of the home region, and that region sends the projects'
-     * notifications, so only it knows of their failures. */
+    /* The home region sends the projects' notifications, so only it knows of their failures. */
     x->forwardable =
-        !x->reads || wants_home(x->call) || c->route == ROUTE_BATCH ||
+        !x->reads || wants_home(x->call) ||
         (c->route == ROUTE_NOTIFICATIONS && c->consistency != CONSISTENCY_LINEARIZABLE);
     x->given_up = SPAN_NONE;
     if (rest_route_accesses_home_region_data(c))

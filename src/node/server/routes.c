@@ -68,7 +68,6 @@ static const struct rest_handler
     on_served      = { .start = served_handle_rest },
     on_acme        = { .start = acme_handle_rest },
     on_backups     = { .start = backups_handle_rest },
-    on_batches     = { .start = batches_handle_rest },
     on_databases   = { .start = databases_handle_rest },
     on_apply       = { .start = apply_handle_rest },
     on_directories = { .start = directories_handle_rest },

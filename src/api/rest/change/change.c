@@ -70,8 +70,6 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "dry_run", c->dry_run);
     change_write_counts(w, c);
-    if (c->partial)
-        jsonw_put_number(w, "left", 0);
     if (c->dry_run && c->digest)
         jsonw_put_text(w, "plan", change_set_digest_text(c, arena));
     jsonw_put_bool_if_set(w, "parts", c->earlier.changed || c->n_left);
@@ -241,7 +239,6 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     const struct change_set *c = call->change;
     struct jsonw *w = http_begin_json_response(arena);
     counts_write(w, c, reply->revision, arena);
-    batch_write_id(w, call, kv, reply->revision);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
@@ -380,8 +377,6 @@ void rest_respond_change_applied(const struct rest_call *call, const struct kv *
                                  const struct reply *reply, struct arena *arena,
                                  struct http_answer *out)
 {
-    if (batch_respond_done(call, kv, reply->revision, arena, out))
-        return;
     if (call->change->draft)
         draft_changed(call, kv, arena, out);
     else

@@ -157,12 +157,6 @@ bool flag_plan_kill_switch(struct rest_call *call, const struct kv *kv, struct a
 
 enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_call *call,
                    const char **detail) MUST_CHECK;
-/* Writes the field "batch", or the response to wait=false, for programs that were written for
- * release 0.4. Both do nothing unless the written change was large. */
-void batch_write_id(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
-                    int64_t revision);
-bool batch_respond_done(const struct rest_call *call, const struct kv *kv, int64_t revision,
-                        struct arena *arena, struct http_answer *out);
 enum err rollback_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                        const char **detail) MUST_CHECK;
 

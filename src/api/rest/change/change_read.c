@@ -168,12 +168,6 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (!a->c->draft && change_is_way_parameter(name))
         return change_read_way(a->c, name, value, a->detail);
-    if (a->call->route != ROUTE_DRAFTS && a->call->route != ROUTE_TXN && span_is(name, "wait")) {
-        bool waits = false;
-        enum err e = read_yes(a, value, &waits);
-        a->call->returns = !waits;
-        return e;
-    }
     if (a->call->route == ROUTE_DRAFTS)
         return take_of_list(a, name, value);
     if (a->call->route == ROUTE_DRAFT && is_page_parameter(name))

@@ -158,16 +158,6 @@ static enum err read_match(const struct http_request *http, struct draft_request
                : ERR_BAD_REQUEST;
 }
 
-static enum err check_query(const struct rest_call *call, const char **detail)
-{
-    const struct draft_request *d = call->change->draft;
-    if (call->returns && d->verb != DRAFT_PUBLISH)
-        return http_refuse(detail, ERR_BAD_REQUEST, "only :publish takes wait");
-    if (d->is_page && d->verb != DRAFT_GET)
-        return http_refuse(detail, ERR_BAD_REQUEST, "only GET takes offset or names");
-    return ERR_OK;
-}
-
 enum err draft_call(const struct http_request *http, struct arena *arena, struct rest_call *call,
                     const char **detail)
 {
@@ -177,8 +167,8 @@ enum err draft_call(const struct http_request *http, struct arena *arena, struct
     d->limit = d->limit ? d->limit : REST_PAGE_DEFAULT;
     if (call->route == ROUTE_DRAFT)
         e = read_path(http, call->part, d, detail);
-    if (e == ERR_OK)
-        e = check_query(call, detail);
+    if (e == ERR_OK && d->is_page && d->verb != DRAFT_GET)
+        e = http_refuse(detail, ERR_BAD_REQUEST, "only GET takes offset or names");
     if (e == ERR_OK && call->route == ROUTE_DRAFT)
         e = read_match(http, d, detail);
     if (e == ERR_OK && d->verb != DRAFT_LIST && d->verb != DRAFT_GET && d->verb != DRAFT_DELETE)

@@ -45,8 +45,7 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     const struct {
         const char *name;
         bool *out;
-    } all[] = { { "partial", &c->partial },
-                { "nested", &a->import->nested },
+    } all[] = { { "nested", &a->import->nested },
                 { "numbers_as_text", &a->import->numbers_as_text },
                 { "references_as_text", &a->import->references_as_text },
                 { "replace", &a->import->replace },
@@ -61,14 +60,14 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
-        *a->detail = "partial, nested, numbers_as_text, references_as_text, replace, retype, "
+        *a->detail = "nested, numbers_as_text, references_as_text, replace, retype, "
                      "new_environment, confirm and force must be true or false";
         return query_parse_bool(value, all[i].out);
     }
     *a->detail =
         "unknown query parameter; known are: format environment prefix change_log dry_run as title "
-        "if_plan parts partial nested numbers_as_text references_as_text select replace retype "
-        "keep new_environment confirm force wait";
+        "if_plan parts nested numbers_as_text references_as_text select replace retype "
+        "keep new_environment confirm force";
     return ERR_BAD_REQUEST;
 }
 
@@ -106,11 +105,6 @@ static enum err take_pair(void *context, struct span name, struct span value)
         c->log = value;
         *a->detail = "the change_log is longer than 1000 bytes";
         return value.len <= CHANGE_LOG_MAX ? ERR_OK : ERR_BAD_REQUEST;
-    }
-    if (span_is(name, "wait")) {
-        a->call->returns = span_is(value, "false");
-        *a->detail = "wait must be true or false";
-        return a->call->returns || span_is(value, "true") ? ERR_OK : ERR_BAD_REQUEST;
     }
     return take_yes(a, name, value);
 }

@@ -202,7 +202,7 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
         return http_refuse(detail, e,
                            "a rollback's request can have 8 MiB and about 65,000 keys of a backup; "
                            "restore one environment at a time");
-    if (e == ERR_OK && (jdoc_get(body, "undo") || jdoc_get(body, "batch")))
+    if (e == ERR_OK && jdoc_get(body, "undo"))
         return undo_call(body, arena, call, detail);
     if (e == ERR_OK && !jdoc_get(body, "project"))
         e = change_members(body, members, arena, detail);

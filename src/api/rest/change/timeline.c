@@ -150,33 +150,25 @@ static enum err read_undo_filter(struct timeline_query *q, const struct jdoc *bo
 
 static enum err read_undo_target(struct undo *u, const struct jdoc *body, const char **detail)
 {
-    const struct jdoc *target = jdoc_get(body, "undo"), *batch = jdoc_get(body, "batch");
+    const struct jdoc *target = jdoc_get(body, "undo");
     *detail = "/undo: must be a revision, or a time like 2026-11-21T09:00:00.123Z";
     if (jdoc_is(target, JDOC_STRING))
         return moment_read(target->text, &u->at_ms) ? ERR_OK : ERR_BAD_REQUEST;
-    if (target)
-        return jdoc_to_uint(target, &u->revision) && u->revision ? ERR_OK : ERR_BAD_REQUEST;
-    *detail = "/batch: must be the ID of a batch";
-    if (!jdoc_to_uint(batch, &u->batch) || !u->batch)
-        return ERR_BAD_REQUEST;
-    *detail = "this batch was written in several revisions; roll its prefix back to a time instead";
-    u->revision = batch_revision_of(u->batch);
-    return u->revision ? ERR_OK : ERR_CONFLICT;
+    return jdoc_to_uint(target, &u->revision) && u->revision ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 enum err undo_call(const struct jdoc *body, struct arena *arena, struct rest_call *call,
                    const char **detail)
 {
-    static const char *const of_undo[] = { "undo", "project", "environment", "prefix",
+    static const char *const members[] = { "undo", "project", "environment", "prefix",
                                            "key",  "kind",    "change_log",  NULL };
-    static const char *const of_batch[] = { "batch", "change_log", NULL };
     struct change_set *c = call->change;
     struct undo *u = c->undo = ARENA_NEW(arena, struct undo);
     struct span in_query = u->only.scope = call->names_environment ? c->environment : SPAN_NONE;
     c->plan = undo_plan;
     c->gathers = call->names_environment = true;
     change_read_first(call, arena);
-    enum err e = change_members(body, jdoc_get(body, "undo") ? of_undo : of_batch, arena, detail);
+    enum err e = change_members(body, members, arena, detail);
     if (e == ERR_OK)
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, detail);
     if (e == ERR_OK)

@@ -67,16 +67,6 @@ struct draft_listing {
 bool rest_list_drafts_step(struct rest_call *call, struct draft_listing *listing,
                            const struct kv *kv, struct arena *arena, struct http_answer *out);
 
-struct batch_request {
-    enum { BATCHES_LIST, BATCHES_GET, BATCHES_RESUME } verb;
-    int64_t id, before, limit;
-};
-/* Responds with a list of batches, or with a single batch if `as_list` is false. next_page_cursor
- * is the cursor of the list's next page, or 0. */
-void rest_respond_with_batch_or_batch_list(const struct batch *items, size_t n, bool as_list,
-                                           int64_t next_page_cursor, const struct kv *kv,
-                                           struct arena *arena, struct http_answer *out);
-
 /* Responds to a multi-key change or a draft operation after its transaction was applied. */
 void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,
                                  const struct reply *reply, struct arena *arena,

@@ -80,15 +80,16 @@ static void print_records(const struct options *o, const json_t *records, size_t
         printf("(repeated logins within a minute: %zu; --json shows all)\n", repeated);
 }
 
-/* `old` leaves out the parameters that release 0.4 refuses. */
-static int ask(const struct search *s, bool old, json_t **page)
+static int read_page(struct search *s, json_t **page)
 {
     const struct options *o = s->o;
     struct options patient = *o;
     struct buf path;
+    const json_t *gap;
+    size_t i;
     patient.patient = true; /* The server waits for the other members. */
     buf_open(&path, &cli_heap);
-    buf_text(&path, old ? "/v1/audit" : "/v1/audit?partial=true");
+    buf_text(&path, "/v1/audit?partial=true");
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "project", o->project);
     path_query(&path, "brief", option_flag(o, "steps") ? NULL : "true");
@@ -97,25 +98,9 @@ static int ask(const struct search *s, bool old, json_t **page)
     path_query(&path, "since", s->since);
     path_query(&path, "until", s->until);
     path_number(&path, "limit", s->left < PAGE_RECORDS ? s->left : PAGE_RECORDS);
-    path_number(&path, "scan_bytes", old ? 0 : s->scan_bytes);
+    path_number(&path, "scan_bytes", s->scan_bytes);
     int status = door_read(&patient, "GET", &path, SPAN_NONE, page);
     buf_close(&path);
-    return status;
-}
-
-static int read_page(struct search *s, json_t **page)
-{
-    const json_t *gap;
-    size_t i;
-    cli_suppress_http_errors_containing("unknown query parameter");
-    int status = ask(s, false, page);
-    if (cli_suppress_http_errors_containing(NULL)) {
-        status = ask(s, true, page);
-        json_object_set_new(s->gaps,
-                            "this member has searched only its own log, "
-                            "because it is older than release 0.5",
-                            json_true());
-    }
     json_array_foreach(json_object_get(*page, "missing"), i, gap)
         json_object_set_new(s->gaps, jsonr_get_string(gap, "text"), json_true());
     return status;
@@ -182,13 +167,6 @@ static int run_audit(const struct options *o, struct arena *arena)
 
 /* ---- confman audit ---- */
 
-static const struct cli_option opt_all_members = {
-    "all-members", OPTION_FLAG, .text = "search the log of every member (always on)", .always = true
-};
-static const struct cli_option opt_brief = {
-    "brief", OPTION_FLAG, .text = "leave out steps and refused dry runs, which is the default",
-    .excludes = "steps"
-};
 static const struct cli_option opt_previews = { "previews", OPTION_FLAG,
                                                 .text = "also show refused dry runs" };
 static const struct cli_option opt_steps = {
@@ -198,8 +176,7 @@ static const struct cli_option opt_steps = {
 
 static const struct cli_verb audit_verbs[] = {
     { "[PREFIX]", VERB_READS, run_audit, .names = { NAMES_ANY, .arg = 0 },
-      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_all_members, &opt_brief,
-                   &opt_previews, &opt_steps } },
+      .options = { &opt_by, &opt_since, &opt_until, &opt_limit, &opt_previews, &opt_steps } },
     { 0 },
 };
 

@@ -250,9 +250,6 @@ static const struct cli_option opt_service_environment = {
     .text = "the environment whose instances use the namespace default; the others use their own "
             "name (default: the first with review, or else the last)"
 };
-static const struct cli_option opt_strict = { "strict", OPTION_FLAG,
-                                              .text = "the default: all projects are strict",
-                                              .sends_zero = true };
 static const struct cli_option opt_narrow = {
     "force", OPTION_FLAG, .text = "allow ending the review of an environment, or removing one"
 };
@@ -286,12 +283,12 @@ static const struct cli_option opt_config_file = {
 };
 
 #define SETTINGS                                                                                   \
-    "environments, review, approvals, services, service_environment, strict, "                     \
+    "environments, review, approvals, services, service_environment, "                             \
     "emergencies, git_review, git_key"
 #define SETTING_OPTIONS                                                                            \
     &opt_environments, &opt_review, &opt_approvals, &opt_services, &opt_service_environment,       \
-        &opt_strict, &opt_emergencies, &opt_git_review, &opt_git_key, &opt_git_issuer,             \
-        &opt_git_subject, &opt_dry_run
+        &opt_emergencies, &opt_git_review, &opt_git_key, &opt_git_issuer, &opt_git_subject,        \
+        &opt_dry_run
 
 static const struct cli_verb project_verbs[] = {
     { "create NAME", VERB_WRITES, run_put, .method = "PUT", .path = "/v1/projects/$1?dry_run",

@@ -27,12 +27,10 @@ static struct span body_of(const struct options *o, struct arena *arena)
     for (int i = 0; i < flags->n; i++)
         jsonw_text(&w, span_text(flags->items[i]));
     jsonw_array_end(&w);
-    if (segments->n) { /* A server of release 0.4 refuses the field. */
-        jsonw_put_array(&w, "segments");
-        for (int i = 0; i < segments->n; i++)
-            jsonw_text(&w, span_text(segments->items[i]));
-        jsonw_array_end(&w);
-    }
+    jsonw_put_array(&w, "segments");
+    for (int i = 0; i < segments->n; i++)
+        jsonw_text(&w, span_text(segments->items[i]));
+    jsonw_array_end(&w);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

@@ -308,7 +308,8 @@ const struct cli_command timeline_command = {
 
 /* ---- confman undo ---- */
 
-int cli_undo(const struct options *o, json_t *body, struct arena *arena)
+/* Posts the body, which it consumes, with the verb's reason and consents. */
+static int post_undo(const struct options *o, json_t *body, struct arena *arena)
 {
     struct buf path, text;
     buf_open(&path, arena->alloc);
@@ -345,7 +346,7 @@ static int run_undo(const struct options *o, struct arena *arena)
         json_decref(body);
         body = NULL;
     }
-    return cli_undo(o, body, arena);
+    return post_undo(o, body, arena);
 }
 
 static const struct cli_verb undo_verbs[] = {

@@ -91,7 +91,6 @@ static int import_file(const struct options *o, struct arena *arena)
     const char *given = option_text(o, "format");
     enum docfile_format format;
     struct buf file;
-    import_warn_partial_ignored(o);
     bool known = given ? docfile_format_parse(span_text(given), &format)
                        : format_of_path(o->args[0], &format);
     if (!given && !known)
@@ -143,9 +142,6 @@ static const struct cli_option opt_replace = {
     "replace", OPTION_FLAG,
     .text = "delete the configs that the file lacks, below --below or in the project"
 };
-static const struct cli_option opt_partial = {
-    "partial", OPTION_FLAG, .text = "has no effect, because an import is always complete"
-};
 static const struct cli_option opt_follow = {
     "follow", OPTION_FLAG, .text = "keep copying changes from the source, including deletions"
 };
@@ -173,12 +169,6 @@ static const struct cli_option opt_consul_only = {
     .text = "what to copy with --to: acls, keys, services, "
             "queries (default: all)"
 };
-static const struct cli_option opt_hold_locks = {
-    "hold-locks", OPTION_FLAG,
-    .text = "the default with --to: hold the locks that are held in Consul, until an import finds "
-            "them free",
-    .always = true
-};
 static const struct cli_option opt_from_endpoint = { "from-endpoint", OPTION_TEXT, "HOST:PORT,...",
                                                      .text = "the endpoints of a running etcd" };
 static const struct cli_option opt_from_snapshot = {
@@ -193,21 +183,21 @@ static const struct cli_verb import_verbs[] = {
       .text = "read configs from a YAML, JSON, .env, .properties, TOML, INI or XML file, or a "
               "ConfigMap",
       .options = { &opt_import_format, &opt_select, &opt_nested, &opt_numbers_as_text,
-                   &opt_references_as_text, &opt_environment, &opt_below, &opt_replace,
-                   &opt_partial, &opt_parts, &opt_change_log, &opt_dry_run, &opt_confirm,
-                   &opt_force, &opt_now, &opt_draft, &opt_rollout, &opt_wait, &opt_watch } },
+                   &opt_references_as_text, &opt_environment, &opt_below, &opt_replace, &opt_parts,
+                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_draft,
+                   &opt_rollout, &opt_wait, &opt_watch } },
     { "postgres URL", VERB_WRITES, import_from_external_system,
       .text = "read the tables \"configurations\" and \"feature_flags\", or the result of "
               "--source-query",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_query,
                    &opt_source_password_file } },
     { "redis URL", VERB_WRITES, import_from_external_system,
       .text = "read strings and hashes; with --format cache, read keys named "
               "config:KEY:ENVIRONMENT",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_redis_format,
                    &opt_source_cacert, &opt_source_password_file } },
     { "consul URL", VERB_WRITES, import_from_external_system,
@@ -215,27 +205,27 @@ static const struct cli_verb import_verbs[] = {
           "import Consul's keys as configs. With --to, copy ACLs, keys, services and prepared "
           "queries to confman's Consul API instead; --replace then deletes the imported keys that "
           "Consul no longer has",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
-                   &opt_source_token, &opt_source_password_file, &opt_consul_to, &opt_consul_only,
-                   &opt_hold_locks } },
+                   &opt_source_token, &opt_source_password_file, &opt_consul_to,
+                   &opt_consul_only } },
     { "apollo URL", VERB_WRITES, import_from_external_system,
       .text = "read the released configs of Apollo's portal",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_token, &opt_source_password_file } },
     { "nacos URL", VERB_WRITES, import_from_external_system,
       .text = "read the configs of a Nacos namespace",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix, &opt_source_cacert,
                    &opt_source_user, &opt_source_password_file, &opt_source_namespace } },
     { "spring DIR", VERB_WRITES, import_from_external_system,
       .text = "read a checkout of a Spring Cloud Config repository",
-      .options = { &opt_environment, &opt_below, &opt_replace, &opt_partial, &opt_parts,
-                   &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
+      .options = { &opt_environment, &opt_below, &opt_replace, &opt_parts, &opt_change_log,
+                   &opt_dry_run, &opt_confirm, &opt_force, &opt_now, &opt_follow,
                    &opt_until_caught_up, &opt_overwrite, &opt_source_prefix,
                    &opt_source_profiles } },
     { "etcd", VERB_WRITES, import_etcd,

@@ -63,11 +63,6 @@ static const struct cli_option opt_cache_key_file = {
     .text = "also cache secrets, encrypted with the 32-byte key in this file "
             "(CONFMAN_CACHE_KEY_FILE)"
 };
-static const struct cli_option opt_follow_secrets = {
-    "follow-secrets", OPTION_FLAG,
-    .text = "perform the --on-change action when a secret has a new version (always on)",
-    .always = true
-};
 static const struct cli_option opt_spread = {
     "spread", OPTION_SECONDS, "DURATION",
     .text = "spread the instances' restarts or reloads over this period "
@@ -139,7 +134,6 @@ static const struct cli_verb run_verbs[] = {
                    &opt_namespace,
                    &opt_on_change,
                    &opt_reload_timeout,
-                   &opt_follow_secrets,
                    &opt_spread,
                    &opt_cache_file,
                    &opt_cache_key_file,

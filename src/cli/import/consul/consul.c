@@ -462,8 +462,7 @@ static int carry_out(struct migration *m)
 
 static int read_options(const struct options *o, struct arena *arena, bool chosen[PARTS])
 {
-    static const char *const flags[] = { "partial", "confirm", "force",
-                                         "now",     "follow",  "until-caught-up" };
+    static const char *const flags[] = { "confirm", "force", "now", "follow", "until-caught-up" };
     static const char *const texts[] = { "environment", "below", "change-log" };
     const char *other = NULL;
     for (size_t i = 0; i < sizeof(flags) / sizeof(*flags); i++)
@@ -485,9 +484,9 @@ static int read_options(const struct options *o, struct arena *arena, bool chose
                              "import consul: --only takes acls, keys, services and queries");
         chosen[i] = true;
     }
-    if ((option_flag(o, "replace") || option_flag(o, "hold-locks")) && !chosen[PART_KEYS])
-        return cli_error(EXIT_USAGE, "import consul: --replace and --hold-locks apply to keys; "
-                                     "add them to --only");
+    if (option_flag(o, "replace") && !chosen[PART_KEYS])
+        return cli_error(EXIT_USAGE,
+                         "import consul: --replace applies to keys; add them to --only");
     return EXIT_DONE;
 }
 

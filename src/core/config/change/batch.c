@@ -1,4 +1,4 @@
-/* Reads the batches of release 0.4, and gives large changes an ID like theirs; see batch.h. */
+/* Reads the batches of release 0.4; see batch.h. */
 #include "core/config/change/batch.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -6,49 +6,12 @@
 #include "core/config/config_int.h"
 
 enum { FORMAT = 1, DELETES = 0xff };
-enum { TIME_MODULUS = 400000 }; /* keeps an ID below 2^53, which every JSON parser can read */
+#define ID_MAX INT64_C(9999999999) /* A key has ten digits for it. */
 
 static bool is_batch_writable(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
            span_starts(key, keys_prefix(KEYS_FLAGSET)) || span_starts(key, keys_prefix(KEYS_ENV));
-}
-
-/* ---- the IDs of revisions ---- */
-
-int64_t batch_id_of(const struct kv_version *v, bool in_parts)
-{
-    int64_t mark = 2 * (1 + kv_updated_ms(v) % TIME_MODULUS) + in_parts;
-    return mark * BATCH_STORED_IDS_END + v->mod_revision;
-}
-
-int64_t batch_revision_of(int64_t id)
-{
-    int64_t mark = id / BATCH_STORED_IDS_END;
-    return mark && mark % 2 == 0 ? id % BATCH_STORED_IDS_END : 0;
-}
-
-static bool find_revision(const struct kv *kv, int64_t id, struct batch *out)
-{
-    int64_t revision = id % BATCH_STORED_IDS_END;
-    struct kv_cursor cursor = { .revision = revision };
-    const struct kv_version *page[CHANGE_WINDOW_KEYS];
-    *out = (struct batch){ .id = id, .state = BATCH_DONE, .in_parts = !batch_revision_of(id) };
-    while (revision > kv_compact_revision(kv) && cursor.revision == revision) {
-        size_t n = kv_past(kv, &cursor, page, CHANGE_WINDOW_KEYS);
-        if (!n)
-            break;
-        for (size_t i = 0; i < n && page[i]->mod_revision == revision; i++) {
-            if (!is_batch_writable(kv_key(page[i])))
-                continue;
-            out->head = page[i];
-            out->changes++;
-            out->removed += page[i]->tombstone;
-        }
-    }
-    if (out->head)
-        out->log = change_log_get_message_for_key_version(kv, out->head);
-    return out->head && batch_id_of(out->head, out->in_parts) == id;
 }
 
 /* ---- stored batches ---- */
@@ -89,18 +52,11 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
         jdoc_read(kv_value(v), arena, &head, &error) != ERR_OK || head->type != JDOC_OBJECT)
         return false;
     *out = (struct batch){ .id = id,
-                           .kind = jdoc_get_text(head, "kind"),
                            .environment = jdoc_get_text(head, "environment"),
-                           .prefix = jdoc_get_text(head, "prefix"),
-                           .scope = jdoc_get_text(head, "scope"),
                            .log = jdoc_get_text(head, "change_log"),
                            .why = jdoc_get_text(head, "why"),
                            .rest = jdoc_get_text(head, "rest"),
-                           .changes = jdoc_get_uint(head, "changes", 0),
-                           .unchanged = jdoc_get_uint(head, "unchanged", 0),
-                           .removed = jdoc_get_uint(head, "removed", 0),
                            .left = jdoc_get_uint(head, "left", 0),
-                           .undoes = jdoc_get_uint(head, "undoes", 0),
                            .draft = jdoc_get_uint(head, "draft", 0),
                            .head = v };
     while (out->state < BATCH_STATES &&
@@ -109,20 +65,10 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
     return out->state < BATCH_STATES;
 }
 
-bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out)
+size_t batch_list(const struct kv *kv, struct arena *arena, struct batch out[BATCHES_STORED_MAX])
 {
-    if (id >= BATCH_STORED_IDS_END)
-        return find_revision(kv, id, out);
-    const struct kv_version *v = kv_get(kv, batch_key_range(BATCH_HEAD, id, arena).key, 0);
-    return v && read_head(v, arena, out);
-}
-
-size_t batch_list(const struct kv *kv, int64_t before, struct arena *arena,
-                  struct batch out[BATCHES_STORED_MAX])
-{
-    int64_t end = before > 0 && before < BATCH_STORED_IDS_END ? before : BATCH_STORED_IDS_END - 1;
     struct kv_range all = { .key = batch_key_range(BATCH_HEAD, 1, arena).key,
-                            .range_end = batch_key_range(BATCH_HEAD, end, arena).key,
+                            .range_end = batch_key_range(BATCH_HEAD, ID_MAX, arena).key,
                             .order = KV_ORDER_DESCEND };
     struct kv_range_result r = list_keys(kv, all, arena);
     size_t n = 0;
@@ -164,7 +110,7 @@ int64_t batch_changes_remaining(const struct kv *kv, const struct batch *b, stru
         struct span data = kv_value(steps.items[i]);
         left += (int64_t)read_step_header(&data);
     }
-    return b->state == BATCH_STORING ? b->changes : left;
+    return left;
 }
 
 static bool read_change(struct span *data, struct change *x)

@@ -1,45 +1,30 @@
-/* batch: what remains of the batches of release 0.4, which wrote a large change in steps.
+/* batch: reads the batches in which release 0.4 wrote a large change in steps, so that the
+ * migration (node/migration/batches.c) can end them.
  *
- * That release stored these keys. The migration (node/migration/batches.c) leaves only the first.
+ * That release stored these keys. The migration leaves only the first.
  *
  *   confman/batch/head/<id>         JSON description; the key's author is the requester
  *   confman/batch/open/<id>/<step>  changes still to be written
- *   confman/batch/done/<id>/<step>  keys that have been written
- *
- * Programs that were written for it expect a large change to have a batch ID. Nothing is stored for
- * that: the ID holds the home region's revision, and some digits of that revision's time. So it is
- * larger than any stored ID, and names nothing once the home has moved or a backup was restored. */
+ *   confman/batch/done/<id>/<step>  keys that have been written */
 #pragma once
 #include "core/config/config.h"
 
-#define BATCH_STORED_IDS_END INT64_C(10000000000)
 enum { BATCHES_STORED_MAX = 200 };
 
 enum batch_state { BATCH_STORING, BATCH_RUNNING, BATCH_DONE, BATCH_STOPPED, BATCH_STATES };
 struct batch {
     int64_t id;
     enum batch_state state;
-    struct span kind, environment, prefix, log;
-    struct span scope; /* the prefix of its store keys; may be empty */
-    struct span why;   /* the reason, if it is stopped */
-    struct span rest;  /* the drafts that the migration has made of it, such as "12, 13" */
-    int64_t changes, unchanged, removed;
-    int64_t left;          /* the changes that the migration has taken from its steps */
-    int64_t undoes, draft; /* the batch that it undoes and the draft that it publishes, or 0 */
-    bool in_parts;         /* Its changes are not counted. */
-    /* Its stored description, or else one of the versions that it wrote. */
-    const struct kv_version *head;
+    struct span environment, log;
+    struct span why;  /* the reason, if it is stopped */
+    struct span rest; /* the drafts that the migration has made of it, such as "12, 13" */
+    int64_t left;     /* the changes that the migration has taken from its steps */
+    int64_t draft;    /* the draft that it publishes, or 0 */
+    const struct kv_version *head; /* its stored description */
 };
 
-/* Returns the ID of the change that wrote `v`, or that ended with it. */
-int64_t batch_id_of(const struct kv_version *v, bool in_parts);
-/* Returns 0 unless the ID names exactly one revision. */
-int64_t batch_revision_of(int64_t id);
-/* Finds a stored batch, or a large change whose revision is not compacted. */
-bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
-/* Lists the stored batches with an ID below `before` (0 for all), newest first. */
-size_t batch_list(const struct kv *kv, int64_t before, struct arena *arena,
-                  struct batch out[BATCHES_STORED_MAX]);
+/* Lists the stored batches, newest first. */
+size_t batch_list(const struct kv *kv, struct arena *arena, struct batch out[BATCHES_STORED_MAX]);
 int64_t batch_changes_remaining(const struct kv *kv, const struct batch *b, struct arena *arena);
 /* Says why a batch has stopped, and where its remaining changes are. */
 struct span batch_explain(const struct batch *b, struct arena *arena);
