@@ -194,7 +194,7 @@ check folders_and_names
 # 11. Only the state machine knows old cluster versions. All other code asks machine_supports.
 grep -vE '^src/(core/(machine|region)|link/peer)/|/replica/(cluster_version|peer/peers)\.c$' \
     "$work/src" | xargs awk '
-    /MACHINE_LEVEL_|peer_since|(machine|[^a-z_]m)(\.|->)(first_)?level *([<>]|[=!]=)/ ||
+    /MACHINE_LEVEL_|(machine|[^a-z_]m)(\.|->)(first_)?level *([<>]|[=!]=)/ ||
     / ([<>]=?|[=!]=) [a-z_>.-]*machine(\.|->)(first_)?level/ {
         print FILENAME ":" FNR ": a test of the cluster version; ask machine_supports" }' \
     >"$work/out"

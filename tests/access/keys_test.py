@@ -2,8 +2,11 @@
 import unittest
 from typing import Any
 
+import pytest
+
 from lib.node import Node, confman_only, wait_until
 from lib.projects import ProjectTest, enable_auth
+from lib.upgrade import started_old
 
 DAY_MS = 86400000
 
@@ -98,13 +101,13 @@ class Keys(ProjectTest):
 
 @confman_only
 class Upgrade(unittest.TestCase):
+    @pytest.mark.check
     def test_the_keys_of_a_user_that_was_deleted_before_end(self) -> None:
-        with Node(args=["--bcrypt-cost", "4", "--hold-level", "32"]) as node:
+        with started_old(Node(args=["--bcrypt-cost", "4"])) as node:
             root = enable_auth(node)
             gone, kept = add_account(root, "gone"), add_account(root, "kept")
             root.delete("users/service:gone")
             node.stop()
-            node.args = []
             node.start()
             wait_until(lambda: kept.get("cluster")["migrated"], 20, "the migration has ended")
             kept.put("users/service:gone", dict(roles=["root"]))

@@ -18,6 +18,7 @@ from lib.issuer import Issuer
 from lib.node import confman_bin, confman_only, free_port, wait_until
 from lib.oidc import ask, start
 from lib.release import RELEASES
+from lib.upgrade import at_version_32
 from lib.web import curl
 
 ROOT = ("-u", "root:root")
@@ -441,7 +442,8 @@ class Expiry(People):
             self.node.args[self.node.args.index("--oidc-fetch-gap") + 2:] = options
             self.node.start()
 
-        restart(0, "--hold-level", "32")
+        with at_version_32():
+            restart(0)
         wait_until(lambda: self.root("GET", "cluster")["level"] == 32, 60, "version 32")
         self.roles(self.issuer.token(sub="bob", groups=["g-dev"]))
         restart(30)

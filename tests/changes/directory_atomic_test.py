@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from lib.directories import FLAG, PARTLY_APPLIED, POLICY, DirectoryTest, Tripwire, numbered
-from lib.node import Node, confman_bin
+from lib.node import confman_bin
 
 CHANGED_MEANWHILE = 4
 
@@ -101,17 +101,6 @@ class OneRevision(AtomicTest):
         for wrong in ([], {"object": {}}, {"objects": {"config": {}}}, {"owns": {"configs": [1]}},
                       {"objects": {"configs": {"a": 1}}}, {"name": "a\n"}):
             self.node.rest.expect(400, "POST", "apply", wrong)
-
-    def test_during_an_upgrade(self):
-        self.write(owns={"configs": ["default/*"]}, environment="default", configs=numbered(3))
-        with Node(args=["--hold-level", "32"]) as node:
-            node.cli.must("apply", str(self.dir))
-            self.write(owns={"configs": ["default/*"]}, environment="default", configs=numbered(2))
-            node.cli.must("apply", str(self.dir))
-            self.assertEqual(len(node.rest.get("config")["items"]), 2)
-            self.write(environment="default", configs=numbered(200), name="more.yaml")
-            self.write()
-            self.assertIn("finalize", node.cli.expect(1, "apply", str(self.dir)).stderr)
 
 
 class Interference(AtomicTest):

@@ -279,26 +279,21 @@ class Limits(Calls):
         told = self.call("POST", IMPORT, file)
         self.assertEqual((told["changed"], told["unchanged"]), (9, 23))
 
-    def test_an_unfinished_upgrade_refuses_it_unless_parts_are_asked_for(self):
-        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
-        self.assertEqual(self.refused(IMPORT, many(count=300), 503)["code"], "level")
-        self.assertEqual(self.call("POST", IMPORT + "&parts=true", many(count=300))["added"], 300)
-        self.assertEqual(self.stored(), many(count=300))
-
+    @pytest.mark.check
     def test_a_later_part_does_not_judge_the_keys_of_earlier_ones(self):
-        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
-        keys = ["app/" + key for key in many(count=300)]
+        keys = ["app/" + key for key in many(count=25100)]
         created = [dict(key=key, value="v", if_version=0) for key in keys]
-        self.assertEqual(self.call("POST", "/v1/txn?parts=true", created)["added"], 300)
+        self.assertEqual(self.call("POST", "/v1/txn?parts=true", created)["added"], 25100)
         deleted = [dict(key=key, op="delete") for key in keys[1:]]
         told = self.call("POST", "/v1/txn?parts=true", [dict(key=keys[0], value="v"), *deleted])
-        self.assertEqual((told["removed"], told["unchanged"]), (299, 1))
+        self.assertEqual((told["removed"], told["unchanged"]), (25099, 1))
         self.assertEqual(self.stored(), many(count=1))
 
+    @pytest.mark.check
     def test_a_rate_limit_does_not_stop_it_between_its_parts(self):
-        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
         self.call("PUT", "/v1/quotas/prefix/" + APP + "k", dict(rate=1, burst=1))
-        self.assertEqual(self.call("POST", IMPORT + "&parts=true", many())["added"], MANY)
+        told = self.call("POST", IMPORT, many("x" * (1 << 20), 32))
+        self.assertEqual((told["added"], told["parts"]), (32, True))
 
     def test_a_prefix_quota_judges_the_result(self):
         self.call("PUT", "/v1/quotas/prefix/" + APP, dict(max_keys=300))

@@ -1,4 +1,4 @@
-"""No member serves below cluster version 32, and data from below it opens."""
+"""No member serves below cluster version 33, and data from below it opens."""
 import socket
 import subprocess
 from contextlib import ExitStack, closing
@@ -8,6 +8,7 @@ import pytest
 from lib.cluster import Cluster, Member
 from lib.node import Node, target, wait_until
 from lib.release import RELEASES, TABLE
+from lib.upgrade import at_version_32
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
 NEWEST = TABLE[-1].level
@@ -17,6 +18,13 @@ SECONDS = 60
 def state(member: Node) -> tuple[int, bool]:
     cluster = member.rest.get("cluster")
     return cluster["level"], cluster["migrated"]
+
+
+def why_not_ready(member: Node) -> str:
+    try:
+        return str(member.rest.ask("GET", "/health/ready").text)
+    except OSError:
+        return "it does not listen yet"
 
 
 def start(*members: Member) -> None:
@@ -48,12 +56,39 @@ def test_a_new_server_answers_as_soon_as_its_port_is_open() -> None:
         pytest.fail("the server has ended")
 
 
-def test_a_version_below_32_cannot_be_held() -> None:
-    with closing(Node(args=["--hold-level", "31"])) as node:
+def test_a_version_below_33_cannot_be_held() -> None:
+    with closing(Node(args=["--hold-level", "32"])) as node:
         node.port = 0
         done = subprocess.run(node.command(), capture_output=True, text=True, timeout=SECONDS,
                               check=False)
-    assert done.returncode and "cannot hold a cluster version below 32" in done.stderr
+    assert done.returncode and "cannot hold a cluster version below 33" in done.stderr
+
+
+@pytest.mark.check
+def test_a_member_that_is_upgraded_too_early_serves_once_0_5_is_finalized() -> None:
+    with ExitStack() as stack:
+        with at_version_32():
+            cluster = stack.enter_context(Cluster(3))
+        new = cluster.followers()[0]
+        old = [member for member in cluster.members.values() if member is not new]
+        old[0].rest.put("config/k?environment=implicit", {"value": 1})
+        new.stop()
+        new.start()
+        # If it wins an election instead, it raises the version itself.
+        wait_until(lambda: new.ready() or "confman cluster finalize" in why_not_ready(new), SECONDS,
+                   "it names the remedy")
+        wait_until(lambda: old[0].cli.run("cluster", "finalize").returncode == 0, SECONDS,
+                   "release 0.5 is finalized")
+        new.wait_ready()
+        wait_until(lambda: all(state(member) == (33, True) for member in old), SECONDS,
+                   "release 0.5 has migrated")
+        assert state(new) == (33, False)
+        new.rest.put("config/k?environment=implicit", {"value": 2})
+        assert old[1].rest.get("config/k?environment=implicit")["value"] == 2
+        for member in old:
+            member.stop()
+            start(member)
+        wait_until(lambda: state(new) == (NEWEST, True), SECONDS, "the cluster has migrated")
 
 
 @pytest.mark.soak
@@ -78,7 +113,7 @@ def test_stop_all_install_start_all(name: str, options: list[str], founders: int
             member.args = []
 
         start(first, second)
-        assert state(first) == state(second) == (32, False)
+        assert state(first) == state(second) == (33, False)
         assert second.rest.get("config/k")["value"] == 2
         second.rest.put("config/k", {"value": 3})
         start(late)

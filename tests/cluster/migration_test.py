@@ -25,10 +25,11 @@ def test_a_new_cluster_has_nothing_to_migrate_and_stays_empty():
 
 
 def test_an_older_cluster_migrates_once_its_version_has_risen():
-    with Node(args=["--hold-level", "32"]) as node:
-        assert (cluster(node)["level"], cluster(node)["migrated"]) == (32, False)
+    with Node(args=["--hold-level", "33"]) as node:
+        assert (cluster(node)["level"], cluster(node)["migrated"]) == (33, False)
         node.args = []
         restart(node)
         wait_until(lambda: cluster(node)["migrated"], 20, "the migration has ended")
+        assert node.etcd.get("confman/migrated/0.6") == b"34"
         restart(node)
         assert cluster(node)["migrated"]

@@ -170,13 +170,13 @@ class SetupGuards(unittest.TestCase):
 
     def test_init_applies_its_settings(self):
         machine = self.enterContext(Site()).machine("first")
-        settings = ("hold-level=32", "log-outputs=member/log", "check-scripts=scripts",
+        settings = ("hold-level=33", "log-outputs=member/log", "check-scripts=scripts",
                     "audit-log=audit.log", "managed-tls-hosts=*.a.test,::2",
                     "listen=127.0.0.1:%d,127.0.0.1:%d" % (free_port(), machine.port))
         machine.dir += "/"
         machine.init(*("--set=" + one for one in settings))
         self.assertIn(b'check-scripts: "/', machine.read("confman.yaml"))
-        self.assertEqual(machine.start().metric("confman_level"), 32)
+        self.assertEqual(machine.start().metric("confman_level"), 33)
 
     def test_none_turns_a_path_off(self):
         a = self.enterContext(Site()).machine("a")

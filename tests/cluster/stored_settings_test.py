@@ -201,12 +201,6 @@ def test_the_lists_name_real_settings_and_store_no_path(node: Node) -> None:
                 and s["unit"] != "files"]
 
 
-def test_nothing_is_stored_during_an_upgrade() -> None:
-    with Node(args=["--hold-level", "32"]) as node:
-        assert "cluster version" in node.cli.run("settings", "set", "history-keep=5").stderr
-        assert own(node, "history-keep") == ("100", "default")
-
-
 def test_credentials_stay_where_they_are(tmp_path: pathlib.Path, hosts: list[str]) -> None:
     secret, (issuer, other) = str(tmp_path / "secret"), ("https://" + host for host in hosts)
     write_private(secret, "x-key: one\n")

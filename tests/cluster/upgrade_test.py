@@ -1,5 +1,6 @@
 """`confman cluster restart` and `finalize`. tests/compat runs them on the last release."""
 import json
+import os
 import re
 from collections.abc import Callable
 from typing import Any
@@ -9,10 +10,11 @@ import pytest
 from lib.cluster import Cluster, Member
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.restart import COMMAND, drive
+from lib.upgrade import started_old
 
 pytestmark = pytest.mark.cluster
 KEY = "confman/transit-count/cluster-version"
-HOLD = ["--hold-level", "32"]
+HOLD = ["--hold-level", "33"]
 PATIENT = ["--timeout", "60s"]
 
 
@@ -96,9 +98,9 @@ def test_what_is_refused_before_any_restart() -> None:
         assert "still runs" in said and "Nothing was restarted" in said and "Repair" not in said
         unproven = ("--allow-downtime", "--wait", "0", "--", "true")
         assert "same process" in refusal(1, "--no-way-back", *unproven) and not holds(node)
-        assert "cannot rise above 33" in refusal(1, *unproven) and holds(node)
+        assert "cannot rise above 34" in refusal(1, *unproven) and holds(node)
         assert "rolling restart" in node.cli.run("doctor").stdout
-        assert "33 already" in node.cli.must("cluster", "finalize", *PATIENT) and not holds(node)
+        assert "34 already" in node.cli.must("cluster", "finalize", *PATIENT) and not holds(node)
 
 
 @confman_only
@@ -123,22 +125,19 @@ def test_it_waits_until_the_member_is_unsealed() -> None:
 def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
     with Cluster(3, args=HOLD) as cluster:
         one, _, three = members = list(cluster.members.values())
-        one.cli.must("put", KEY, "hold 32", *PATIENT)
+        one.cli.must("put", KEY, "hold 33", *PATIENT)
         for member in members:
             member.stop()
             member.args = []
         cluster.start()
         one.cli.must("put", "after", "the restart", *PATIENT)
-        assert one.rest.get("cluster")["level"] == 32
+        assert one.rest.get("cluster")["level"] == 33
         assert one.metrics()["confman_level_held"] == 1
         status = json.loads(one.cli.must("status", "--json", *PATIENT))
-        assert status["held_version"] == 32
+        assert status["held_version"] == 33
         for verb in "status", "doctor":
             assert "confman cluster finalize" in one.cli.run(verb, *PATIENT).stdout
-        assert re.search(r"n1 .* version=32 .* release=0\.\d", one.cli.must("status", *PATIENT))
-        one.cli.must("project", "create", "shop", *PATIENT)
-        refused = one.cli.run("environment", "add", "qa", "--parent", "dev", "--project", "shop")
-        assert refused.returncode and "confman cluster finalize" in refused.stderr
+        assert re.search(r"n1 .* version=33 .* release=0\.\d", one.cli.must("status", *PATIENT))
 
         three.kill()
         wait_until(lambda: "member n3 cannot be reached" in one.cli.run(
@@ -147,10 +146,22 @@ def test_a_stored_hold_outlasts_restarts_until_it_is_finalized() -> None:
         three.start().wait_ready()
         wait_until(lambda: not one.cli.run("cluster", "finalize", "--dry-run").returncode, 60,
                    "nothing is in the way")
-        assert one.rest.get("cluster")["level"] == 32
-        assert "is now 33" in one.cli.must("cluster", "finalize", *PATIENT)
+        assert one.rest.get("cluster")["level"] == 33
+        assert "is now 34" in one.cli.must("cluster", "finalize", *PATIENT)
         assert one.rest.get("cluster")["level"] == 34
         assert one.metrics()["confman_level_held"] == 0
+
+
+@confman_only
+@pytest.mark.check
+def test_a_rolling_upgrade_needs_version_33() -> None:
+    with started_old(Node()) as node:
+        restart = ("cluster", "restart", "--allow-downtime", *PATIENT)
+        said = node.cli.expect(1, *restart, "--", "touch", node.folder + "/restarted").stderr
+        assert "version is 32" in said and "confman cluster finalize" in said
+        assert not os.path.exists(node.folder + "/restarted") and not holds(node)
+        node.cli.must("cluster", "finalize", *PATIENT)
+        node.cli.must(*restart, "--dry-run", "--", "true")
 
 
 @confman_only

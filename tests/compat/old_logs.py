@@ -8,19 +8,20 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from compat import stored, write_data
-from compat.data_test import await_upgrade, changed_answers, write_everywhere
+from compat.opened import await_upgrade, changed_answers, write_everywhere
 from compat.stored import ALONE, REGIONS, Site
 from lib.node import confman_bin, wait_until
 from lib.release import RELEASES, TABLE, Release
 from lib.seal import make_key
 
-FLOOR = 32
+FLOOR = 33
 # The release that writes, the version at which --hold-level keeps it, and the sites.
 CASES = [(release.name, release.level, names) for release in RELEASES.values()
          for names in stored.deployments(release)]
 CASES += [("0.2", level, ALONE) for level in (5, 7, 8)]
 CASES += [("0.3", level, ALONE) for level in (10, 11, 13, 17, 22, 27, 30)]
 CASES += [("0.3", level, REGIONS) for level in (12, 24)]
+CASES += [("0.5", 32, names) for names in (ALONE, REGIONS)]
 
 
 def make_cluster(release: Release, name: str, top: pathlib.Path) -> list[Site]:
@@ -72,8 +73,9 @@ def test_replay(name: str, level: int, names: tuple[str, ...], tmp_path: pathlib
             assert not list(pathlib.Path(member.data).glob("checkpoint*"))
             member.binary = confman_bin()
 
-        start(members, FLOOR, "--hold-level", str(FLOOR))   # The migration would write.
-        assert list(map(revision_and_hash, members)) == before
+        start(members, FLOOR, "--hold-level", str(FLOOR))
+        for member, (revision, expected) in zip(members, before):
+            assert member.hash_at(revision) == expected
         for member in members:
             member.kill()
 

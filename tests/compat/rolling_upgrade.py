@@ -37,6 +37,11 @@ def versions(cluster: Production) -> set[int]:
     return {cluster.read(member, "cluster")["level"] for member in cluster.members}
 
 
+def await_migration(cluster: Production) -> None:
+    wait_until(lambda: all(cluster.read(m, "cluster")["migrated"] for m in cluster.members), 60,
+               "the cluster is migrated")
+
+
 def check_the_sink(cluster: Production, load: Load) -> None:
     """Its target has each version of each config once."""
     level = str(cluster.change_the_applications())
@@ -64,8 +69,7 @@ def test_members_are_upgraded_one_at_a_time(production):
             await_service(production, load)
             assert versions(production) == {LAST.level}
             member.restart()
-        wait_until(lambda: all(production.read(m, "cluster").get("migrated")
-                               for m in production.members), 60, "the cluster is migrated")
+        await_migration(production)
         assert versions(production) == {TABLE[-1].level}
         await_service(production, load)
         roll_out(production)
@@ -130,7 +134,6 @@ def test_the_manual_upgrades_goes_back_and_finalizes(production):
     with Load(clients(production)) as load:
         succeed("cluster restart", operator.binary, *password)
         expect(LAST.level, new.name, True)
-        # Each member forgets this login when it restarts.
         first.root("login", "--user", "root")
         succeed("cluster restart", LAST.binary())
         expect(LAST.level, LAST.name, False)
@@ -138,8 +141,7 @@ def test_the_manual_upgrades_goes_back_and_finalizes(production):
         succeed("cluster restart", operator.binary, *password)
         expect(LAST.level, new.name, True)
         succeed("cluster finalize", "", *password)
-        wait_until(lambda: all(production.read(m, "cluster").get("migrated")
-                               for m in production.members), 60, "the cluster is migrated")
+        await_migration(production)
         expect(new.level, new.name, False)
     load.check(f"{operator.commands} commands: up, back, up, finalize")
     check_the_sink(production, load)
@@ -158,13 +160,15 @@ def test_regions_are_upgraded_with_the_home_last():
         with as_release():
             home, other = regions = federation.join(fenced=True)
             home.cli("region", "share", "carts/", "replicated")
-        with Load([writer("config, implicit environment", regions, "config/%d?environment=lab",
+            home.cli("environment", "set", "lab")
+            federation.settle()
+        with Load([writer("config", regions, "config/%d?environment=lab",
                           {"value": 1}),
                    writer("secret", regions, "secrets/%d", {"data": {"a": "b"}}),
                    writer("replicated key", regions, "keys/carts/%d", {})]) as load:
             for region in other, home:
                 load.await_progress()
-                assert not other.get("cluster").get("migrated")
+                assert not other.count("confman/migrated/" + TABLE[-1].name)
                 assert region.door.stop() == 0
                 region.door.start().wait_ready()
             eventually(lambda: all(r.get("cluster")["migrated"] for r in regions), "migrated")

@@ -1,8 +1,8 @@
 """What write_data.py has a release store, and which reads of it are recorded.
 
 Each kind of object is here once, in commands that all later releases took too. Nothing may expire,
-because the data is opened years later. A line that starts with a release applies from that one on;
-one that ends with `< TEXT` gets that as its input."""
+because the data is opened years later. A line that starts with a release applies from that one on,
+and with `<` in front only before it. One that ends with `< TEXT` gets that as its input."""
 import json
 import re
 import shlex
@@ -51,6 +51,7 @@ config set shop/deleted gone
 config delete shop/deleted
 config set shop/db/host default.db
 config set shop/db/host staging.db --environment staging
+0.5 environment set implicit
 config set shop/db/host implicit.db --environment implicit
 config set shop/db/url 'pg://${shop/db/host}/shop'
 secret put db user=shop password=one
@@ -83,6 +84,23 @@ guard set billing/ - < {"approvals": 1, "environments": ["staging"]}
 0.4 project member add store bob --as approver
 0.4 config set store/workers 3 --type number --environment dev
 0.4 secret put dev/db password=store --namespace store
+0.5 project member add store operator --as auditor
+0.5 environment add qa --parent dev --project store
+0.5 config set workers 5 --type number --project store --environment qa
+0.5 config set store/old-name moved --environment dev
+0.5 config rename store/old-name store/new-name
+0.5 project create partner --environments dev --owner bob
+0.5 project share store config new-name --with partner
+0.5 project metric set store failed --rate --margin 0.5%
+0.5 segment set testers --users user-1 --project store --environment dev
+0.5 flag set preview --rule 'segment testers' --public --project store --environment dev
+0.5 secret put cache password=proposed --project store --environment prod --draft
+0.5 issuer add ci https://ci.example --keys-file /dev/stdin < {"keys": [{"kty": "OKP", \
+"crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}
+0.5 project key add store --ci --issuer ci --subject repo:store
+0.5 settings set notify-allow=127.0.0.1:9399
+0.5 pki create internal --ttl 7300d
+0.5 pki allow internal --project store --environment dev --names *.store.test --max-ttl 7200d
 """
 
 LOCAL = """
@@ -95,6 +113,8 @@ quota set prefix plain/ --max-keys 100
 quota set prefix shop/ --max-keys 1000
 quota set user bob --rate 1000
 0.2 service register web 192.0.2.5:8080 --id one --tags v1 --ttl 0
+0.5 settings set history-keep=50 --reason sample
+0.5 lock nightly --once-per 366d --project store --environment dev -- true
 """
 
 REGIONS = """
@@ -114,14 +134,17 @@ secrets/api?namespace=team users/ann roles/developer service-accounts/ci quotas
 0.2 mesh/explain?from=other&service=payment mesh/explain?from=other&service=web
 0.4 projects/legacy projects/store users/gone config/store/workers?environment=dev
 0.4 secrets/dev/db?namespace=store
+0.5 projects/store/environments projects/store/shares projects/store/metrics issuers pki/internal
+0.5 config/store/workers?environment=store.qa config/store/new-name?environment=dev
+0.5 segments?environment=dev flags/store.preview?environment=dev
 """
 
 Request = dict[str, Any]
 
 
 def lines_for(release: Release, text: str) -> Iterator[str]:
-    for since, line in re.findall(r"^(?:(\d\.\d+) )?(.+)$", text, re.M):
-        if not since or has(release, since):
+    for before, since, line in re.findall(r"^(?:(<?)(\d\.\d+) )?(.+)$", text, re.M):
+        if not since or has(release, since) != bool(before):
             yield line
 
 
@@ -171,7 +194,7 @@ def write_drafts(site: Site) -> list[Request]:
 
 
 def write_long_changes(release: Release, site: Site) -> list[Request]:
-    """An import that takes several transactions, an aborted rollout, and a directory."""
+    """An import of more than one ordinary transaction, an aborted rollout, and a directory."""
     if not has(release, "0.2"):
         return []
     site.run("import", "-", "--format", "json", "--below", "many/", user=ROOT_USER,
@@ -181,11 +204,47 @@ def write_long_changes(release: Release, site: Site) -> list[Request]:
     site.root.post(rollout + ":abort", {})
     wait_until(lambda: site.root.get(rollout)["state"] == "undone", 60, "the rollout has ended")
     requests: list[Request] = [{"path": "config/many/key-129"}, {"path": rollout}]
-    if has(release, "0.4"):
+    if has(release, "0.5"):
+        site.root.post("apply", {"name": "ours", "objects": {"configs": {"dev/store/applied": 1}}})
+        requests.append({"path": "apply?dry_run=true", "body": {
+            "name": "theirs", "objects": {"configs": {"dev/store/applied": 2}}}})
+    elif has(release, "0.4"):
         site.root.put("directories/ours", {"objects": ["config/dev/store/workers"]})
         change = {"key": "store/workers", "environment": "dev", "value": 4}
         requests.append({"path": "directories/theirs", "body": {"changes": [change]}})
     return requests
+
+
+def write_for_projects(release: Release, site: Site) -> list[Request]:
+    """What a project has had since 0.5, and takes more than a line."""
+    if not has(release, "0.5"):
+        return []
+
+    def run(line: str) -> Any:
+        return json.loads(site.run(*line.split(), "--output", "json", user=ROOT_USER))
+    for name in "kept", "revoked":
+        run(f"certificate issue {name}.store.test --project store --environment dev --dir {name} "
+            "--ttl 7200d")
+    issued = site.root.get("certificates?project=store")["certificates"]
+    [serial] = [c["serial"] for c in issued if "revoked.store.test" in json.dumps(c)]
+    site.root.post(f"certificates/{serial}/revoke", {})
+    public = {"token": run("project key add store --public --environment dev")["key"]}
+    for value in 1, 2:
+        change = {"key": "store/rate", "environment": "prod", "value": value}
+        draft = "drafts/%d" % site.root.post("drafts", {"title": "Rate", "changes": [change]})["id"]
+        site.rest.post(draft + ":approve", {}, user=BOB)
+        site.root.post(draft + ":publish", {})
+    site.rest.post("rollback?emergency=outage",
+                   {"key": "store/rate", "version": 1, "environment": "prod"}, user=BOB)
+    # The tests cause no such event, so nothing is ever sent to this port.
+    site.root.post("notifications?project=store", {
+        "url": "https://127.0.0.1:9399/", "kind": "slack", "events": ["rotation.stuck"]})
+    drafts = site.root.get("drafts?project=store")["items"]
+    return [{"path": "certificates?project=store"}, {"path": "notifications?project=store"},
+            {"path": "config/store/rate?environment=prod"},
+            *({"path": "drafts/%d" % draft["id"]} for draft in drafts),
+            {"path": "/ofrep/v1/evaluate/flags", "login": public,
+             "body": {"context": {"targetingKey": "user-1"}}}]
 
 
 def write_credentials(release: Release, site: Site) -> list[Request]:
@@ -236,6 +295,8 @@ def write_local(release: Release, site: Site) -> list[Request]:
         site.consul_api.put("kv/consul/key?flags=42", b"value", user=ROOT_USER)
         requests += [{"path": "services/web?health=any"},
                      {"client": "consul_api", "path": "kv/consul/key"}]
+    if has(release, "0.5"):
+        requests.append({"path": "settings/history"})    # The run of the lock has expired by now.
     return requests
 
 
@@ -249,6 +310,7 @@ def write_shared(release: Release, home: Site) -> list[Request]:
                  for flag, count in (("checkout", 8), ("theme", 2), ("beta", 2), ("banner", 1))
                  for context in contexts[:count]]
     requests += write_drafts(home) + write_long_changes(release, home)
+    requests += write_for_projects(release, home)
     return requests + write_credentials(release, home) + write_vault(release, home)
 
 

@@ -25,9 +25,10 @@ from lib.seal import make_key
 QUIET_SECONDS = 3
 # Fields that differ between two answers, are text for people, or only frame Vault's answers.
 UNSTABLE = {"header", "client_token", "accessor", "TTL", "checked_ms", "detail", "title",
-            "request_id", "mount_type"}
+            "request_id", "mount_type", "cluster_id"}
 # Beside the first field, these tell the store's revision, which a migration or a restore raises.
-STORE_REVISIONS = {"items": {"revision", "compact_revision"}, "propertySources": {"version"}}
+STORE_REVISIONS = {"items": {"revision", "compact_revision"}, "propertySources": {"version"},
+                   "segments": {"revision"}}
 # The servers' clocks are set back to this day, so that no machine gets data from its future.
 WRITTEN = datetime.date(2025, 1, 1)
 
@@ -76,6 +77,7 @@ def await_quiet(site: Site) -> int:
 
 def copy_directory(site: Site, form: str) -> pathlib.Path:
     subprocess.run(["cp", "--archive", "--sparse=always", site.data, site.home / form], check=True)
+    (site.home / form / "location").unlink(missing_ok=True)     # This confirms the move.
     return site.home / form
 
 

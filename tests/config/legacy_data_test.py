@@ -5,12 +5,13 @@ from contextlib import ExitStack, closing
 import grpc
 import pytest
 
-from lib.fleet import SECONDS, ask
+from lib.fleet import ask
 from lib.grpc_client import Service
 from lib.libconfman import OK, Driver
-from lib.node import Node, target, wait_until
+from lib.node import Node, target
 from lib.release import RELEASES
 from lib.seal import sealed_node
+from lib.upgrade import started_old, upgrade
 from lib.web import curl
 
 TEXTS = {"greeting": "Hello ${user}", "open": "${x", "pattern": "${a b}"}
@@ -32,17 +33,11 @@ class Server:
         found = self.call("GET", "/spring/shop/" + profiles)["propertySources"]
         return [(s["name"], s["source"]) for s in found if s["source"]]
 
-    def upgrade(self):
-        self.node.stop()
-        self.node.args = []
-        self.node.start()
-        wait_until(lambda: self.call("GET", "/v1/cluster")["migrated"], SECONDS, "it has migrated")
-
 
 @pytest.fixture(name="old")
 def old_fixture():
     """A cluster at version 32, with the list that release 0.4 wrote after an upgrade from 0.2."""
-    with Node(args=["--hold-level", "32"]) as node:
+    with started_old(Node()) as node:
         server = Server(node)
         server.set("default", "shop/debug", True)
         server.set("prod", "shop/host", "prod.db")
@@ -51,12 +46,13 @@ def old_fixture():
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
+@pytest.mark.check
 def test_the_old_precedence_becomes_a_field(old):
     own = [("confman:prod/shop", {"host": "prod.db"})]
     inherited = ("confman:shop (inherited)", {"debug": True})
     old.set("new", "other/key", 1)
     assert old.sources("prod") == own
-    old.upgrade()
+    upgrade(old.node)
     assert old.sources("prod") == old.sources("prod,metrics") == own
     assert (old.sources("emptied"), old.sources("new")) == ([], [inherited])
     assert {e["name"] for e in old.call("GET", "/v1/environments")["items"]
@@ -68,15 +64,17 @@ def test_the_old_precedence_becomes_a_field(old):
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
+@pytest.mark.check
 def test_the_migration_takes_several_transactions_for_many_environments(old):
     names = {f"e{i}" for i in range(150)}
     old.node.etcd.put("confman/legacy-environments", " ".join(names))
-    old.upgrade()
+    upgrade(old.node)
     assert {e["name"] for e in old.call("GET", "/v1/environments")["items"]
             if e.get("spring_old_precedence")} == names
 
 
 @pytest.mark.skipif(target() != "confman", reason="only confman has this API")
+@pytest.mark.check
 def test_sources_keep_their_names_and_order(old):
     for environment in "eu", "metrics":
         old.call("PUT", "/v1/environments/" + environment, {"parent": "default"})
@@ -84,7 +82,7 @@ def test_sources_keep_their_names_and_order(old):
     old.set("default", "shop/url", "db://${shop/db}")
     old.call("PUT", "/v1/config/shop/db?environment=eu&force=true", {"value": "eu"})
     old.set("eu", "application/debug", False)
-    old.upgrade()
+    upgrade(old.node)
     assert old.sources("metrics,eu") == [
         ("confman:eu/shop", {"db": "eu", "debug": True, "url": "db://eu"}),
         ("confman:eu/application", {"debug": False}),

@@ -2,9 +2,12 @@
 import json
 import pathlib
 
+import pytest
+
 from lib.command import CommandTest
 from lib.node import Node, wait_until
 from lib.projects import FLAG
+from lib.upgrade import started_old, upgrade
 
 
 def used(node):
@@ -50,16 +53,14 @@ class QuotaTest(CommandTest):
         self.assertIn("quota", self.attempt("plan", "d", status=1).stderr)
 
 
+@pytest.mark.check
 def test_an_older_quota_counts_from_the_upgrade_on():
-    with Node(args=["--hold-level", "32"]) as node:
+    with started_old(Node()) as node:
         node.rest.put("quotas/prefix/team/", dict(max_keys=2))
         for name in "abcd":
             node.rest.set_config("team/" + name, 1)
         assert used(node) == {"team/": 0}
-        node.stop()
-        node.args = []
-        node.start()
-        wait_until(lambda: node.rest.get("cluster")["migrated"], 20, "the migration has ended")
+        upgrade(node)
         node.rest.delete("config/team/d")
         for end in node.kill, node.stop:     # The log is replayed, and then a checkpoint is read.
             end()

@@ -1,12 +1,15 @@
 """Configs, flags and environments that are written as plain keys obey the usual rules."""
 import json
 
+import pytest
+
 from lib.etcd_api import pb, prefix_end
 from lib.events import Events
 from lib.grpc_client import put_op
 from lib.http_client import b64
-from lib.node import Node, wait_until
+from lib.node import Node
 from lib.projects import FLAG, ProjectTest, add_user
+from lib.upgrade import started_old, upgrade
 
 
 class RawWriteTest(ProjectTest):
@@ -120,15 +123,13 @@ class RawWriteTest(ProjectTest):
         self.assertIn("rollout", self.reason("Put", key=self.stored, value=b"other"))
 
 
+@pytest.mark.check
 def test_invalid_old_data_stays_readable_and_can_be_repaired():
-    with Node(args=["--hold-level", "32"]) as node:
+    with started_old(Node()) as node:
         node.rest.put("schemas/n", dict(enum=["on"]))
         for key in "confman/config/default/n", "confman/flag/default/f", "confman/config/a b/n":
             node.etcd.put(key, "oops")
-        node.stop()
-        node.args = []
-        node.start()
-        wait_until(lambda: node.rest.get("cluster")["migrated"], 20, "the migration has ended")
+        upgrade(node)
         assert node.rest.get("config/n")["value"] == "oops"
         assert node.etcd.refusal("Put", key=b"confman/config/default/n", value=b"oops")
         node.etcd.put("confman/config/default/n", "on")

@@ -27,6 +27,7 @@ from lib.rest import Rest
 from lib.sdk import Relay
 from lib.seal import sealed_node
 from lib.sink_targets import Web, cli, private_file
+from lib.upgrade import at_version_32, upgrade
 from lib.web import curl
 
 SECONDS = 60
@@ -516,24 +517,25 @@ class OwnServerTest(Case):
         self.assertEqual(flag(), "three")
 
 
+@pytest.mark.check
 class UnresolvedReferenceTest(Rest):
     """A reference that cannot be resolved never reaches a client as an ordinary value."""
     flags = ()
 
     @classmethod
     def setUpClass(cls):
-        cls.node = sealed_node(args=("--hold-level", "32")).__enter__()
-
-    def setUp(self):
-        self.call("PUT", "/v1/secrets/team/db", body={"data": {"password": "hunter2"}})
-        self.store("password", "${secret:secret/team/db#password}")
+        """Only old data can have a cycle."""
+        with at_version_32():
+            cls.node = sealed_node().__enter__()
+        cls.node.rest.put("secrets/team/db", {"data": {"password": "hunter2"}})
+        cls.node.etcd.put("confman/config/default/password", "${secret:secret/team/db#password}")
         for application, value in BROKEN.items():
-            self.store(application + "/port", "80")
-            self.store(application + "/broken", value)
+            cls.node.etcd.put(f"confman/config/default/{application}/port", "80")
+            cls.node.etcd.put(f"confman/config/default/{application}/broken", value)
+        upgrade(cls.node)
 
     def store(self, key, value):
-        """Writes through etcd's API, which at version 32 accepts cycles and unknown targets."""
-        self.etcdctl("put", "confman/config/default/" + key, value)
+        self.node.rest.put(f"config/{key}?force=true", {"value": value})
 
     def test_no_reader_gets_the_reference_as_a_value(self):
         with grpc.insecure_channel(self.node.endpoint) as channel:
@@ -601,7 +603,7 @@ class UnresolvedReferenceTest(Rest):
                               text=True) as run:
             try:
                 self.assertEqual(run.stdout.readline(), "hunter2\n")
-                self.etcdctl("del", "confman/config/default/link")
+                self.node.rest.delete("config/link?force=true")
                 self.assertIn("linked/key cannot be resolved", run.stderr.readline())
                 self.store("link", "repaired")
                 self.assertEqual(run.stdout.readline(), "repaired\n")

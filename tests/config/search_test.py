@@ -7,7 +7,10 @@ import subprocess
 import unittest
 import urllib.parse
 
+import pytest
+
 from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.upgrade import started_old, upgrade
 from lib.web import curl
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
@@ -115,9 +118,11 @@ class SearchTest(unittest.TestCase):
         self.call("POST", "/v3/kv/deleterange", dict(key=bounds[0], range_end=bounds[1]))
         self.assertEqual([x["name"] for x in self.items(limit=1000)], keys[10000:] + ["last"])
 
+    @pytest.mark.check
     def test_a_malformed_flag_of_an_older_cluster_is_found(self):
-        with Node(args=["--hold-level", "32"]) as old:
+        with started_old(Node()) as old:
             old.etcd.put("confman/flag/default/broken", "[")
+            upgrade(old)
             self.assertEqual([x["name"] for x in old.rest.get("search?q=broken")["items"]],
                              ["broken"])
 

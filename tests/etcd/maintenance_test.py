@@ -229,7 +229,7 @@ class OtherTest(Maintenance):
 @confman_only
 class LevelTest(Maintenance):
     """The level is held, and rises when it is not; a checkpoint keeps it."""
-    args = ("--hold-level", "32")
+    args = ("--hold-level", "33")
 
     def level(self):
         return self.node.rest.ask("GET", "cluster").json["level"]
@@ -241,12 +241,12 @@ class LevelTest(Maintenance):
 
     def test_level(self):
         self.assertIsNone(self.put(b"k"))       # it leads, and has done so for a turn
-        self.restart("--hold-level", "32")
-        self.assertEqual(self.level(), 32)
+        self.restart("--hold-level", "33")
+        self.assertEqual(self.level(), 33)
         self.restart()
         newest = self.level()
-        self.assertGreater(newest, 32)
-        self.restart("--hold-level", "32")
+        self.assertGreater(newest, 33)
+        self.restart("--hold-level", "33")
         self.assertEqual(self.level(), newest)  # never down
         self.assertIn(b"confman_level %d\n" % newest, self.node.rest.ask("GET", "/metrics").body)
 

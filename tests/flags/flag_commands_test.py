@@ -4,8 +4,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lib.config_history import upgrade
 from lib.node import Node, ServerTest, confman_only, target
+from lib.upgrade import started_old, upgrade
 from lib.web import curl
 
 WHO = {"var": "who"}
@@ -41,7 +41,7 @@ class FlagCommandsTest(ServerTest):
 
     def use_upgraded_server(self, environment, definition):
         """Its flag f is from a cluster version that did not validate raw writes."""
-        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        self.node = self.enterContext(started_old(Node()))
         self.node.cli.must("put", f"confman/flag/{environment}/f", json.dumps(definition))
         upgrade(self.node)
 
@@ -264,6 +264,7 @@ class FlagCommandsTest(ServerTest):
                 {"if": [{"starts_with": [WHO, {"$ref": "prefix"}]}, "on"]})):
             self.assertEqual(self.put("type", f"good{i}", flag(rule)).status, 201, rule)
 
+    @pytest.mark.check
     def test_stored_flag_with_decimal_weights(self):
         split = {"fractional": [["on", 99.5], ["off", 0.5]]}
         stored = flag({"if": [{"!": WHO}, "on", split]})
@@ -304,6 +305,7 @@ class FlagCommandsTest(ServerTest):
         self.assertIn('"onn" to flag f in heir', answer.json["errors"][0]["detail"])
         self.assertEqual(self.share("s", {**rules, "inner": {"if": [WHO, "off"]}}).status, 200)
 
+    @pytest.mark.check
     def test_stored_flag_with_a_missing_variant(self):
         self.use_upgraded_server("old", flag({"if": [WHO, "onn"]}))
         self.assertEqual(self.node.cli.must("flag", "eval", "f", "-e", "old"),

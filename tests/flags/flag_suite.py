@@ -11,8 +11,8 @@ import subprocess
 import sys
 import urllib.request
 
-from lib.config_history import upgrade
 from lib.node import ROOT, Node, confman_bin
+from lib.upgrade import started_old, upgrade
 
 import flag_vendors
 
@@ -132,7 +132,7 @@ class World:
 
 
 def testbed(_, folder):
-    with Node(kind="confman", args=["--hold-level", "32"]) as node:
+    with started_old(Node(kind="confman")) as node:
         store_testbed(node, folder)
         upgrade(node)
         return run_testbed(node, folder)

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from lib.config_history import upgrade
 from lib.node import Node, target
+from lib.upgrade import started_old, upgrade
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="etcd has no flags")
 
@@ -204,9 +204,10 @@ def test_a_new_flag_gets_an_off_variant_and_keeps_it(node: Node) -> None:
     assert '"low"' in put(node, "size", dict(variants=dict(on=9, low=1), defaultVariant="on"))
 
 
+@pytest.mark.check
 def test_old_flags_serve_what_they_served() -> None:
     old = dict(color=COLORS, killed=dict(COLORS, kill=True), seeming=dict(ON, enabled=False))
-    with Node(args=["--hold-level", "32"]) as node:
+    with started_old(Node()) as node:
         for name, definition in old.items():
             node.cli.must("put", "confman/flag/default/" + name, json.dumps(definition))
         upgrade(node)

@@ -13,9 +13,9 @@ import pytest
 
 from lib import http2
 from lib.etcd_api import load
-from lib.config_history import upgrade
 from lib.events import Events
 from lib.node import ROOT, Node, ServerTest, target, wait_until
+from lib.upgrade import started_old, upgrade
 from lib.web import curl
 
 
@@ -64,16 +64,6 @@ def plain(s):
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")
 class FlagdTest(ServerTest):
-    args = ("--hold-level", "32")
-
-    @classmethod
-    def setUpClass(cls):
-        """Only data from an older cluster version can have a flag that is not JSON."""
-        super().setUpClass()
-        for test in "test_refused", "test_all_reports_flags_that_fail":
-            cls.node.etcd.put("confman/flag/%s-e/broken" % test, "{")
-        upgrade(cls.node)
-
     def setUp(self):
         super().setUp()
         self.environment = self.name("e").replace("/", "-")
@@ -175,7 +165,6 @@ class FlagdTest(ServerTest):
         self.assertEqual(self.refused("Boolean", "yes", big="x" * 300000), "RESOURCE_EXHAUSTED")
         self.put("bad", {"variants": {"a": True}, "targeting": {"cat": ["b"]}})
         self.assertEqual(self.refused("Boolean", "bad"), "UNKNOWN")
-        self.assertEqual(self.refused("Boolean", "broken"), "DATA_LOSS")
 
     def resolve_all(self, **context):
         call = self.channel.unary_unary(
@@ -184,6 +173,17 @@ class FlagdTest(ServerTest):
             response_deserializer=pb.ResolveAllResponse.FromString)
         return call(pb.ResolveAllRequest(context=struct(context)), timeout=60,
                     metadata=[("x-confman-environment", self.environment)]).flags
+
+    @pytest.mark.check
+    def test_an_old_flag_that_is_not_json_fails_alone(self):
+        self.node = self.enterContext(started_old(Node()))
+        self.node.etcd.put("confman/flag/%s/broken" % self.environment, "{")
+        upgrade(self.node)
+        self.setUp()
+        self.assertEqual(self.refused("Boolean", "broken"), "DATA_LOSS")
+        flags = self.resolve_all()
+        self.assertEqual(plain(flags["broken"].metadata)["errorCode"], "PARSE_ERROR")
+        self.assertTrue(flags["yes"].bool_value)
 
     def test_all_reports_flags_that_fail(self):
         inner = {"some": [list(range(400)), {"==": [{"var": ""}, -1]}]}
@@ -198,11 +198,10 @@ class FlagdTest(ServerTest):
             return "%(errorCode)s: %(errorDetails)s" % plain(flag.metadata)
 
         flags = self.resolve_all(items=[1] * 50)
-        self.assertEqual(set(flags), {*FLAGS, *heavy, "a-list", "broken"})
+        self.assertEqual(set(flags), {*FLAGS, *heavy, "a-list"})
         self.assertEqual(flags[heavy[0]].variant, "off")
         self.assertRegex(error(flags[heavy[-1]]), "GENERAL: .* limit of 1,000,000 steps")
         self.assertIn("cannot return a list", error(flags["a-list"]))
-        self.assertIn("PARSE_ERROR", error(flags["broken"]))
         self.assertTrue(flags["yes"].bool_value)
         self.assertIn("limit of 100,000 steps", error(self.resolve_all(items=[1] * 2000)[heavy[0]]))
         self.put("big", {"variants": {"a": 1}, "targeting": {"cat": [{"var": "s"}] * 2}})

@@ -7,6 +7,8 @@ import time
 import unittest
 from typing import Any
 
+import pytest
+
 from lib import routes
 from lib.events import Events
 from lib.http_client import Answer
@@ -16,6 +18,7 @@ from lib.protocols import add_listeners
 from lib.route_client import DENIED, SERVED, UNKNOWN, Client, substitute
 from lib.route_setup import OWN, RowSender, create_resources, create_users
 from lib.seal import sealed_node
+from lib.upgrade import started_old
 
 SITE = "https://shop.example"
 ALL, UNLEASH = "/ofrep/v1/evaluate/flags", "/api/frontend"
@@ -365,16 +368,13 @@ class OtherRoutes(RowSender, unittest.TestCase):
 
 @confman_only
 class Upgrade(unittest.TestCase):
+    @pytest.mark.check
     def test_old_keys_still_evaluate_from_pages_until_they_are_rotated(self) -> None:
-        args = ["--bcrypt-cost", "4", "--cors", SITE]
-        node = self.enterContext(Node(args=[*args, "--hold-level", "32"]))
+        node = self.enterContext(started_old(Node(args=["--bcrypt-cost", "4", "--cors", SITE])))
         team = Team(enable_auth(node), "shop")
         page = team.rest["dev"].using(headers=dict(origin=SITE))
         page.get("config")
-        refusal = team.root.ask("POST", team.path + "/keys", dict(role="public", environment="dev"))
-        self.assertEqual(refusal.json["code"], "level")
         node.stop()
-        node.args = args
         node.start()
         root = node.rest.using(token=node.rest.login("root"))
         wait_until(lambda: root.get("cluster").get("migrated"), 60, "the migration is done")

@@ -1,17 +1,7 @@
 """A base class for tests of config history, drafts and imports."""
 import urllib.parse
 
-from lib.node import wait_until
 from lib.rest import Rest
-
-
-def upgrade(node):
-    """Restarts a server without its --hold-level, and waits for the migration of its data."""
-    node.stop()
-    at = node.args.index("--hold-level")
-    del node.args[at:at + 2]
-    node.start()
-    wait_until(lambda: node.rest.get("cluster").get("migrated"), 60, "the data is migrated")
 
 
 class History(Rest):

@@ -19,7 +19,7 @@ ABSENT = "-"
 UNSEEN = "!"
 LINEAR_SECONDS = 300
 PROBE = "probe"     # a key that is written outside of the history
-MIGRATED = "confman/migrated"   # The server puts it when an upgrade has ended.
+MIGRATED = "confman/migrated"   # The server puts such a key when an upgrade has ended.
 
 
 @dataclasses.dataclass
@@ -133,7 +133,8 @@ def check_values(ops, truth):
         if value == ABSENT and len(revisions) > deletes[key]:
             faults.append("%s was deleted %d times, asked for %d times" % (
                 key, len(revisions), deletes[key]))
-        elif value != ABSENT and key not in (PROBE, MIGRATED) and (key, value) not in asked:
+        elif value != ABSENT and key != PROBE and not key.startswith(MIGRATED) and \
+                (key, value) not in asked:
             faults.append("nobody put %s = %s" % (key, value))
     return faults
 

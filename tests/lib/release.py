@@ -22,6 +22,10 @@ def make(folder, *arguments):
                        check=True)
 
 
+class NoHistory(RuntimeError):
+    """This tree is a tarball or a shallow clone."""
+
+
 class Release(NamedTuple):
     name: str
     commit: str
@@ -37,7 +41,7 @@ class Release(NamedTuple):
             source = subprocess.run(["git", "archive", self.commit], cwd=ROOT, check=True,
                                     capture_output=True)
         except (OSError, subprocess.CalledProcessError):
-            raise RuntimeError(
+            raise NoHistory(
                 f"release {self.name} is commit {self.commit[:8]}, which git cannot find here: "
                 "use a full clone, or run `git fetch --unshallow`") from None
         os.makedirs(FOLDER, exist_ok=True)

@@ -331,29 +331,6 @@ class Traffic(Mesh):
         self.until(lambda: get(web.port)[1] == "a1")
         self.assertEqual(set(self.count(web, 500)), {"a1", "a2"})
 
-    def test_a_bad_config_past_the_checks(self):
-        """Before cluster version 33, writes through etcd's API were not validated."""
-        self.begin(args=["--hold-level", "32"])
-        for name in SUBSETS:
-            self.plain(name)
-        self.plain("v1", service="ledger")
-        self.plain("v2", service="ledger")
-        self.api.configure("traffic", "ledger", subsets=SUBSETS, routes=[dict(to=dict(v2=100))])
-        ledger = free_port()
-        web = self.caller("web", "--upstream", f"ledger=127.0.0.1:{ledger}")
-        self.api.cli("put", "confman/config/mesh/mesh/traffic/default/ledger",
-                     '{"routes": [{"to": {"v1": 7}}]}', check=True)
-        for percent, name in ((100, "v2"), (0, "v1")):
-            self.split(percent)
-            self.until(lambda: self.count(web, 30) == {name: 30})
-        self.assertEqual({get(ledger) for _ in range(30)}, {(200, "v2")})
-        overview = self.api.overview()
-        self.assertEqual([c["service"] for c in overview["configs"] if "invalid" in c],
-                         ["default/ledger"])
-        self.assertEqual(overview["rejections"], [])
-        with open(self.api.node.log_path) as log:
-            self.assertEqual(log.read().count("a mesh config is invalid"), 1)
-
     def test_host_names(self):
         self.begin()
         self.plain("named", host="localhost")

@@ -105,12 +105,6 @@ class OneServerTest(unittest.TestCase):
         self.node.rest.post("seal/unseal", {})
         self.assertEqual(self.hook.await_name("a"), ["a"])
 
-    def test_a_cluster_of_version_32_refuses_targets(self) -> None:
-        hook = self.enterContext(Hook())
-        node = self.enterContext(sealed_node(args=("--hold-level", "32")))
-        self.assertEqual(node.rest.ask("POST", "notifications", dict(url=hook.url)).json["code"],
-                         "level")
-
     @pytest.mark.check
     def test_beyond_the_limit_compaction_goes_on_and_the_loss_is_told(self) -> None:
         self.start(*COMPACTING, "--sink-hold-revisions", "10")

@@ -7,12 +7,15 @@ import re
 import subprocess
 from urllib.parse import quote
 
+import pytest
+
 from lib.command import run
 from lib.discovery import SECONDS, DiscoveryTest
 from lib.http_client import b64
 from lib.node import ROOT, Node
 from lib.rest import Rest
 from lib.seal import make_key, sealed_node
+from lib.upgrade import started_old, upgrade
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 LONGEST_ENVIRONMENT = "e" * 50
@@ -214,19 +217,27 @@ class MalformedRecordsTest(BoundaryCase):
                       {"k%d" % i: i for i in range(200)})
 
 
+@pytest.mark.check
 class UnvalidatedRecordsTest(MalformedRecordsTest):
     """Before cluster version 33, etcd's API also stores invalid configs, flags and environments."""
-    args = ("--hold-level", "32")
     VALIDATED = ()
 
+    def write_everywhere(self, value):
+        self.node = self.enterContext(started_old(sealed_node()))
+        super().write_everywhere(value)
+        upgrade(self.node)
+
     def test_references(self):
+        self.node = self.enterContext(started_old(sealed_node()))
         self.put("base", "x")
-        for count, status in ((1000, 200), (1001, 422)):
-            self.etcdctl("put", "confman/config/default/" + self.name("many"),
+        for count in 1000, 1001:
+            self.etcdctl("put", "confman/config/default/" + self.name("many%d" % count),
                          ("${%s}" % self.name("base")) * count)
-            self.assertEqual(self.call("GET", self.config("many?resolve=true")).status, status)
         self.etcdctl("put", "confman/config/default/" + self.name("distinct"),
                      "".join("${t%d}" % i for i in range(1100)))
+        upgrade(self.node)
+        for name, status in ("many1000", 200), ("many1001", 422):
+            self.assertEqual(self.call("GET", self.config(name + "?resolve=true")).status, status)
         self.refused("GET", self.config("distinct?resolve=true"))
         self.accepted("DELETE", self.config("base?force=true"))
 

@@ -12,6 +12,7 @@ from lib.http_client import b64
 from lib.node import wait_until
 from lib.projects import ProjectTest, Team, add_user, enable_auth
 from lib.seal import sealed_node
+from lib.upgrade import started_old
 
 PROD = "?environment=prod"
 
@@ -273,12 +274,16 @@ class KeyHolders(Approvers):
 
 
 class BeforeTheUpgrade(unittest.TestCase):
+    @pytest.mark.check
     def test_a_deletion_that_left_no_record_ends_approvals(self) -> None:
-        with sealed_node(args=("--bcrypt-cost", "4", "--hold-level", "32")) as node:
+        with started_old(sealed_node(args=("--bcrypt-cost", "4"))) as node:
             root = enable_auth(node)
             shop = Team(root, "shop")
             draft = propose(shop.rest["developer"], "shop/a")
             shop.rest["approver"].post(draft + ":approve", {})
             root.delete("users/shop-approver")
+            node.stop()
+            node.start()
+            shop.root = node.rest.using(token=node.rest.login("root"))
             add_member(shop, "shop-approver", "approver").expect(409, "POST", draft + ":publish",
                                                                  {})

@@ -5,9 +5,12 @@ import pty
 import subprocess
 import unittest
 
+import pytest
+
 from lib.node import confman_bin, wait_until
 from lib.projects import ProjectTest, Team, add_user, enable_auth
 from lib.seal import sealed_node
+from lib.upgrade import started_old
 
 
 class ExpiredKeys(ProjectTest):
@@ -164,19 +167,17 @@ class Auditors(ProjectTest):
 
 
 class Upgrade(unittest.TestCase):
+    @pytest.mark.check
     def test_old_projects_get_the_role_unless_its_name_is_taken(self):
-        args = ["--bcrypt-cost", "4"]
-        node = self.enterContext(sealed_node(args=[*args, "--hold-level", "32"]))
+        node = self.enterContext(started_old(sealed_node(args=["--bcrypt-cost", "4"])))
         root, eve = enable_auth(node), dict(user="eve", role="auditor")
         for name in "shop", "mail":
             root.put("projects/" + name, {})
         root.put("roles/auditor@mail", dict(grants=[]))
         add_user(root, "eve")
         root.put("users/eve", dict(roles=["auditor@mail"]))
-        self.assertEqual(root.ask("POST", "projects/shop/members", eve).json["code"], "level")
         root.expect(404, "GET", "roles/auditor@shop")
         node.stop()
-        node.args = [word for word in node.args if word not in ("--hold-level", "32")]
         node.start()
         root = node.rest.using(token=node.rest.login("root"))
         wait_until(lambda: root.get("cluster").get("migrated"), 60, "the migration is done")

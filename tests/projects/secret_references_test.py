@@ -265,14 +265,6 @@ class OutsideProjectsTest(Case):
         self.assertIn('config default:app/a refers to the field "password"', done.stderr)
 
 
-class RawWriteDuringUpgradeTest(Case):
-    args = ("--hold-level", "32")
-    write_through_etcd = ConfigWriteTest.test_etcd_is_no_way_around
-
-    def test_unvalidated_references_stay_inside(self):
-        self.write_through_etcd()
-
-
 class ServerStateTest(Case):
     args = ("--reference-env", "HOME")
 

@@ -6,6 +6,7 @@ import pytest
 
 from lib.etcd_api import pb
 from lib.regions import PATIENCE, Federation, Region, eventually, request
+from lib.upgrade import at_version_32
 
 pytestmark = pytest.mark.cluster
 LAST_SPARE = "Writes stop if one more region is lost"
@@ -120,18 +121,20 @@ def test_a_shard_gives_no_majority() -> None:
 
 def test_the_migration_records_that_old_regions_are_unfenced() -> None:
     advice, key = "A home region that is cut off keeps writing", b"confman/region-failover"
-    with Federation(["--hold-level", "32"], eu=1, us=1, ap=1) as f:
+    with at_version_32():
+        f = Federation(eu=1, us=1, ap=1)
+    with f:
         eu, us, ap = f.join()
         assert advice not in findings(us)   # it was chosen
         eu.cli("region", "share", "p/", "replicated", "eu", "us")
-        assert "name the prefix's regions" in ap.cli("region", "share", "p/", "home", "--force",
-                                                     status=1)
         eu.door.etcd.delete(key)    # as in regions that release 0.3 set up
         for region in us, ap, eu:
             assert failover(region) == dict(mode="unfenced", fencing=False, shards=[])
             region.door.stop()
-            region.door.args += ["--hold-level", "0"]
             region.door.start().wait_ready()
+            if region is ap:    # The home may run 0.4, which would share with all regions.
+                assert "name the prefix's regions" in ap.cli("region", "share", "p/", "home",
+                                                             "--force", status=1)
         eventually(lambda: us.get("cluster")["migrated"])
         f.settle()
         assert us.door.etcd.get(key) == b"unfenced 0" and not failover(us)["fencing"]

@@ -175,15 +175,13 @@ def test_a_lost_change_is_recovered_as_one_draft() -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("upgraded_members", [0, 2])
-def test_a_region_that_is_not_upgraded_catches_up_by_key(upgraded_members: int) -> None:
+def test_a_region_that_is_not_upgraded_catches_up_by_key() -> None:
     with contextlib.ExitStack() as stack:
         with RELEASES["0.4"].running():
             federation = stack.enter_context(Federation(eu=1, us=3))
             eu, us = federation.join()
-        for member in [eu.door, *us.members[:upgraded_members]]:
-            member.kill()
-            member.start().wait_ready(90)
+        eu.door.kill()
+        eu.door.start().wait_ready(90)
         eventually(lambda: eu.get("cluster")["level"] >= 33)
         us.cli("member", "lead", us.door.name)
         eu.do("POST", IMPORT, values("big", ABOVE_RAW_LIMIT, "a"))

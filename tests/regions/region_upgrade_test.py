@@ -132,9 +132,8 @@ def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
     eu.do("PUT", "config/shop/later", dict(value=1))
     eventually(lambda: us.ask("GET", "config/shop/later").status == 200)
     eventually(lambda: all(r["health"] != "down" for r in us.get("regions")["regions"]))
-    assert "a region runs a release before 0.4" in us.door.log()
     for words in ["failover", "us"], ["recover"]:
-        assert "eu is below cluster version 32" in us.cli("region", *words, status=1)
+        assert "eu is below cluster version 33" in us.cli("region", *words, status=1)
     us.do("PUT", "roles/r", dict(permissions=[]))
 
     eu.do("PUT", "config/shop/host?environment=prod", dict(value="prod.db"))
@@ -151,7 +150,7 @@ def test_an_upgraded_empty_cluster_can_become_a_region(home_is_new):
         for region in (us,) if home_is_new else (eu, us):
             region.door.stop()
             shutil.rmtree(region.door.data)
-            region.door.args += ["--hold-level", "32"]
+            region.door.args += ["--hold-level", "33"]
             region.door.start().wait_ready()
             del region.door.args[-2:]
             upgrade(region)
@@ -163,16 +162,29 @@ def test_an_upgraded_empty_cluster_can_become_a_region(home_is_new):
         assert "entries repaired: 0" in eu.cli("region", "repair", "us")
 
 
+@pytest.mark.check
+def test_a_joining_region_takes_the_markers_of_its_home() -> None:
+    with Federation(["--hold-level", "33"], eu=1, us=1) as federation:
+        eu, us = federation.ready()
+        us.do("POST", "cluster/finalize")
+        eventually(lambda: us.get("cluster")["migrated"])
+        federation.join()
+        assert us.count("confman/migrated") == 1 and not us.get("cluster")["migrated"]
+        eu.do("POST", "cluster/finalize")
+        eventually(lambda: us.get("cluster")["migrated"], "the migration has arrived")
+
+
 def test_the_home_is_finalized_last() -> None:
-    with Federation(["--hold-level", "32"], eu=1, us=1) as federation:
+    with Federation(["--hold-level", "33"], eu=1, us=1) as federation:
         eu, us = federation.join()
         refused = eu.ask("POST", "cluster/finalize")
         assert refused.status == 409 and "region us is not" in refused.json["detail"]
-        assert eu.get("cluster")["level"] == 32
-        copy = Node(args=["--hold-level", "32"])    # It cannot ask the other region.
+        assert eu.get("cluster")["level"] == 33
+        copy = Node(args=["--hold-level", "33"])    # It cannot ask the other region.
         confman("snapshot", "restore", save(eu.door, "a.snap"), "--data-dir", copy.data, "--copy")
         with copy:
             assert copy.rest.post("cluster/finalize", None)["level"] == 34
         for region in us, eu:
             assert region.do("POST", "cluster/finalize").json["level"] == 34
         eventually(lambda: us.get("cluster")["migrated"], "the migration has arrived")
+        assert us.count("confman/migrated") == 2

@@ -314,17 +314,6 @@ class RotationTest(RotationCase):
             self.node.rest.expect(400, "POST", "/v1/rotations/db?action=rotate&account=" + self.b)
             self.assertEqual((leaked.runs("SELECT 1"), application.runs("SELECT 1")), (False, True))
 
-    def test_confirm_promises_no_end_of_sessions_during_the_upgrade(self) -> None:
-        node = sealed_node()
-        node.args += ["--hold-level", "32"]
-        self.node = self.enterContext(node)
-        node.rest.put("databases/main",
-                      dict(url=self.database.url, user=ADMIN, password=ADMIN_PASSWORD))
-        self.begin(grace="1h").check_returncode()
-        refusal = node.rest.ask("POST", "/v1/rotations/db?action=confirm")
-        self.assertEqual((refusal.status, "may still be open" in refusal.text), (424, True))
-        self.assertFalse(self.works((self.b, "first")))
-
     def test_a_restarted_member_waits_for_the_instances_that_it_has_forgotten(self):
         self.node.stop()
         self.node.args += ["--deliveries-keep-ms", "20000"]

@@ -183,9 +183,3 @@ def test_moving_an_auth_method_ends_its_tokens(mount: str) -> None:
         tokens.append(Client(root.port).login("moved/login", **login))
         assert [t.status("auth/token/lookup-self") for t in tokens] == [403, 403, 200]
         assert root.read("sys/auth/moved")["accessor"] == accessor
-
-
-def test_moving_an_auth_method_waits_for_the_upgrade() -> None:
-    with vault_node(args=["--hold-level", "32"]) as node:
-        node.vault_api.post("sys/auth/apps", {"type": "approle"})
-        node.vault_api.expect(503, "POST", "sys/remount", {"from": "auth/apps", "to": "auth/b"})

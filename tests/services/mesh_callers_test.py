@@ -9,16 +9,17 @@ import pytest
 from lib.mesh_kit import PATIENCE, ROUTES, Api, Stream, seal_options
 from lib.node import Node, target, wait_until
 from lib.regions import Federation, eventually
+from lib.upgrade import at_version_32, started_old
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
 EVERYBODY = [{"from": ["*"]}]
 
 
 @contextlib.contextmanager
-def mesh(*args: str) -> Iterator[Api]:
+def mesh(is_old: bool = False) -> Iterator[Api]:
     node = Node()
-    node.args = [*seal_options(node.folder), "--bcrypt-cost", "4", *args]
-    with node:
+    node.args = [*seal_options(node.folder), "--bcrypt-cost", "4"]
+    with started_old(node) if is_old else node:
         api = Api(node)
         api.post("/v1/mesh/init", domain="a.test")
         yield api
@@ -40,12 +41,6 @@ def allowed(api: Api, service: str) -> bool:
 def lists(api: Api) -> dict[str, object]:
     items = api.must("GET", "/v1/config?environment=mesh&prefix=mesh/callers/")["items"]
     return {item["key"].removeprefix("mesh/callers/"): item["value"] for item in items}
-
-
-def upgrade(node: Node) -> None:
-    node.stop()
-    node.args[node.args.index("--hold-level") + 1] = "0"
-    node.start()
 
 
 def test_authentication_makes_the_mesh_deny_unlisted_callers() -> None:
@@ -91,8 +86,9 @@ def test_a_guard_can_name_a_default_list(key: str) -> None:
             assert api.ask("PUT", "/v1/guards/" + other, guard)[1]["code"] == "guard_invalid"
 
 
+@pytest.mark.check
 def test_an_upgrade_keeps_known_services_open_and_says_so() -> None:
-    with mesh("--hold-level", "32") as api:
+    with mesh(is_old=True) as api:
         api.enable_auth()
         admitted = ["default/s%d" % i for i in range(25)] + ["default/tester"]
         for service in (*admitted, "default/strict", "default/trying", "shop/covered"):
@@ -105,7 +101,8 @@ def test_an_upgrade_keeps_known_services_open_and_says_so() -> None:
         api.must("PUT", "/v1/config/mesh/callers/shop/*?environment=mesh",
                  dict(value=dict(allow=[])))
         assert allowed(api, "tester") and allowed(api, "new")
-        upgrade(api.node)
+        api.node.stop()
+        api.node.start()
         with sidecar(api) as stream:
             assert b"spiffe://a.test/" in stream.fetch(ROUTES, "in")["in"]
         wait_until(lambda: api.must("GET", "/v1/cluster")["migrated"], PATIENCE, "the migration")
@@ -125,7 +122,9 @@ def test_an_upgrade_keeps_known_services_open_and_says_so() -> None:
 
 @pytest.mark.check
 def test_an_upgrade_keeps_the_services_of_other_regions_open() -> None:
-    with Federation(args=["--hold-level", "32"], eu=1, us=1) as federation:
+    with at_version_32():
+        federation = Federation(eu=1, us=1)
+    with federation:
         eu, us = federation.join()
         eu.cli("mesh", "init")
         eventually(lambda: us.ask("GET", "mesh/trust").status == 200)
@@ -133,8 +132,8 @@ def test_an_upgrade_keeps_the_services_of_other_regions_open() -> None:
         Api(us.door).register("running", 1, metadata=dict(mesh_port="2"))
         eventually(lambda: eu.count("confman/catalog/us/default/running/"))
         for region in (us, eu):
-            upgrade(region.door)
-            region.door.wait_ready(PATIENCE)
+            region.door.stop()
+            region.door.start().wait_ready(PATIENCE)
         eventually(lambda: us.get("cluster")["migrated"])
         assert lists(Api(us.door)) == dict.fromkeys(("default/idle", "default/running"),
                                                     dict(allow=EVERYBODY))

@@ -33,6 +33,7 @@ from lib.mesh_kit import (CLUSTERS, ENDPOINTS, FAKE_ENVOY, LISTENERS, PATIENCE, 
 from lib.node import ROOT, Node, ServerTest, confman_bin, confman_only, free_port, wait_until
 from lib.seal import sealed_node
 from lib.protocols import add_listeners
+from lib.upgrade import started_old, upgrade
 
 PEM = serialization.Encoding.PEM
 SUBSETS = dict(v1=dict(tag="v1"), v2=dict(tag="v2"))
@@ -186,15 +187,17 @@ class Xds(ServerTest):
                              dict(allow=[{"from": ["web"], "paths": ["/a"]}]))
         self.assertIn("tcp", str(answer["errors"]))
 
+    @pytest.mark.check
     def test_a_bad_config_past_the_checks(self):
         """Before cluster version 33, writes through etcd's API were not validated."""
-        self.node = self.enterContext(Node(args=["--hold-level", "32"]))
+        self.node = self.enterContext(started_old(Node()))
         self.api = Api(self.node)
         self.api.register("past", 1, tags=["v1"])
         v2 = self.api.register("past", 2, tags=["v2"])
         self.api.configure("traffic", "past", subsets=SUBSETS, routes=[dict(to=dict(v1=90, v2=10))])
         for kind in ("traffic", "callers"):
             self.api.cli("put", f"confman/config/mesh/mesh/{kind}/default/past", "{", check=True)
+        upgrade(self.node)
         s = self.stream()
         self.assertEqual(split(s.fetch(ROUTES, "default/past")["default/past"]), dict(v1=90, v2=10))
         self.assertIn("INVALID   mesh/traffic/default/past version 2",

@@ -13,6 +13,8 @@ from lib.node import Node, confman_only, free_port, make_certificate, wait_until
 from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               files_with, private_file, put, status_of)
+from lib.upgrade import started_old, upgrade
+from lib.vault import vault_node
 
 
 # Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them.
@@ -122,6 +124,17 @@ class WebhookTest(SinkCase):
         self.assertEqual([v for _, key, v in self.target.journal() if key == "once"], [1, 2])
         self.target.secret = "whsec_AAAA"
         self.assertIn("HTTP 401", self.sync(status=1))
+
+    @pytest.mark.check
+    def test_an_old_key_that_is_no_config_is_skipped(self):
+        self.target = self.enterContext(Receiver())
+        self.node = self.enterContext(started_old(vault_node()))
+        self.node.etcd.put("confman/config/default/" + "k" * 300, "no config has that name")
+        upgrade(self.node)
+        put(self.node, "n", 1)
+        self.sync()
+        self.assertEqual(values(self.target), dict(n=1))
+        self.assertEqual(status_of(self.node, "one")["skipped"], 1)
 
     def test_receiver_without_a_position(self):
         self.target = self.enterContext(Receiver(keeps_position=False))

@@ -19,6 +19,7 @@ from lib.node import Node, confman_only, free_port, wait_until
 from lib.s3 import S3, error
 from lib.seal import make_key, seal_args, write_private
 from lib.transit import Transit
+from lib.upgrade import started_old
 
 DAMAGED, KEY_MISSING, KEY_WRONG = 1, 4, 5
 PREFIX = "shop & co/prod+ü/"
@@ -214,9 +215,10 @@ class SlowUploadTest(UploadCase):
                 ask(node, "snapshot", "upload")
         self.assertEqual(set(self.s3.objects) & {first, young, old}, {first, young})
 
+    @pytest.mark.check
     def test_a_renamed_backup_is_refused(self) -> None:
         verify = ("snapshot", "verify", "--seal-key", self.key)
-        with Node(args=self.args + ["--hold-level", "32"]) as node:
+        with started_old(Node(args=self.args)) as node:
             undated = wait_until(lambda: list(self.s3.objects), SECONDS, "an upload")[0]
             self.fails(0, "time cannot be verified", *verify, URL)
             node.stop()

@@ -14,6 +14,7 @@ from lib.cluster import Cluster
 from lib.events import read_until
 from lib.node import Node, free_port, target, wait_until
 from lib.projects import Team, enable_auth
+from lib.upgrade import at_version_32
 
 pytestmark = pytest.mark.skipif(target() != "confman", reason="only for confman")
 BUMP = 10 ** 9
@@ -175,11 +176,12 @@ def test_what_etcd_has_written_since_wins_over_the_metadata(start: Start, source
     assert len(new.rest.get("history/debug")["items"]) == 2
 
 
+@pytest.mark.check
 def test_only_new_clusters_compact_by_default(start: Start) -> None:
     assert not compacts(start(args=("--auto-compaction-retention", "0")))
-    upgraded = start(args=("--hold-level", "32"))
+    with at_version_32():
+        upgraded = start()
     upgraded.stop()
-    upgraded.args = []
     assert not compacts(upgraded.start())
     assert not compacts(start("snapshot", "restore", save(upgraded, "backup")))
 

@@ -82,11 +82,7 @@ static void check_flag(struct validator *c, const struct kv_put *put, struct con
 
 static void check_segment(struct validator *c, struct config_error f)
 {
-    const struct machine *m = c->callbacks->machine;
-    if (m && !machine_supports(m, FEATURE_0_5)) {
-        f.message = span_text(err_native_text(ERR_LEVEL));
-        add_error(c, ERR_LEVEL, &f);
-    } else if (flag_has_shared_segment(c->variants, f.environment, f.key)) {
+    if (flag_has_shared_segment(c->variants, f.environment, f.key)) {
         f.message = SPAN("a shared segment has this name; choose another one, or change that "
                          "segment in the web UI or with confman flag import");
         add_error(c, ERR_FLAG_INVALID, &f);

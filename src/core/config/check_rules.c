@@ -163,10 +163,6 @@ static void check_guard_definition(struct validator *c, const struct kv_put *put
         on_guard_error(c, SPAN("/flags"),
                        "flag names have no slash, so this guard would cover no flag: give the "
                        "flags a guard of their own, such as \"pay\" beside \"pay/\"");
-    else if (rollout_request_watches(any.rollout, SPAN_NONE) && c->callbacks->machine &&
-             !machine_supports(c->callbacks->machine, FEATURE_0_5))
-        on_guard_error(c, SPAN("/rollout/gates"),
-                       "a metric gate needs release 0.5 on all members; finish the upgrade first");
     else if (any.refuse_raw)
         check_leases(c, &any, put->key);
 }

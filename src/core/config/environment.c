@@ -199,7 +199,7 @@ struct environment_names environment_list_heirs(const struct kv *kv, struct span
 bool config_refuses_unknown_environment(const struct machine *m, const struct kv *kv,
                                         struct span name, struct arena *arena)
 {
-    return m && machine_supports(m, FEATURE_MIGRATED) && !environment_exists(kv, name, arena);
+    return m && machine_has_migrated(m, FEATURE_0_5) && !environment_exists(kv, name, arena);
 }
 
 /* ---- records ---- */

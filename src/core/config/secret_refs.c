@@ -692,56 +692,6 @@ struct span secret_find_referenced(const struct config_callbacks *world, const s
 
 /* ---- raw writes ---- */
 
-struct raw_put {
-    struct span project;
-    bool leaves;
-};
-
-static void visit_raw_reference(void *context, const struct reference *r)
-{
-    struct raw_put *p = context;
-    p->leaves |= r->secret ? !span_equal(r->name_space, p->project) ||
-                                 !span_starts(r->key, SPAN(SECRET_ENV_FOLDER))
-                           : !stays_inside(r, p->project, SPAN_NONE);
-}
-
-static bool raw_put_leaves(const struct config_callbacks *world, const struct kv_put *put,
-                           struct alloc *alloc)
-{
-    struct span environment, name;
-    struct arena scratch;
-    if (!span_starts(put->key, keys_prefix(KEYS_CONFIG)) || !resolve_has_references(put->value))
-        return false;
-    config_split_key(put->key, &environment, &name);
-    struct raw_put p = { .project = project_name_of(name) };
-    if (!caller_is_member(world, p.project))
-        return false;
-    arena_open(&scratch, alloc);
-    config_for_each_reference(put->value, put->type, &scratch, visit_raw_reference, &p);
-    arena_close(&scratch);
-    return p.leaves;
-}
-
-static bool raw_txn_leaves(const struct config_callbacks *world, const struct kv_txn *t,
-                           struct alloc *alloc)
-{
-    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
-        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
-        if ((op->type == KV_OP_PUT && raw_put_leaves(world, &op->put, alloc)) ||
-            (op->type == KV_OP_TXN && raw_txn_leaves(world, op->txn, alloc)))
-            return true;
-    }
-    return false;
-}
-
-enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,
-                                   struct alloc *alloc)
-{
-    bool leaves = (r->type == REQUEST_PUT && raw_put_leaves(world, &r->put, alloc)) ||
-                  (r->type == REQUEST_TXN && raw_txn_leaves(world, &r->txn, alloc));
-    return leaves ? ERR_PERMISSION_DENIED : ERR_OK;
-}
-
 static bool raw_op_breaks(const struct config_callbacks *world, const struct kv *kv,
                           const struct kv_op *op, struct arena *arena)
 {

@@ -59,10 +59,6 @@ void secret_refs_find_missing(const struct config_callbacks *world, const struct
                               const struct change *x, struct arena *arena,
                               void (*each)(void *context, struct span reference), void *context);
 
-/* Raw (key-value API) writes are not validated. So a project's member may put only references that
- * cannot leave the project and the environment. Returns ERR_PERMISSION_DENIED for any other. */
-enum err secret_refs_authorize_raw(const struct config_callbacks *world, const struct request *r,
-                                   struct alloc *alloc) MUST_CHECK;
 /* Returns ERR_REFERRED if a raw write would replace or delete a secret that a config refers to. */
 enum err secret_refs_check_raw(const struct config_callbacks *world, const struct kv *kv,
                                const struct request *r, struct arena *arena) MUST_CHECK;

@@ -211,7 +211,6 @@ struct delivery_query {
     struct span client, after_client, after_instance;
     /* True if the page includes users. */
     bool with_users;
-    bool with_waves;     /* True if entries have `waves`, which needs FEATURE_0_5. */
     uint64_t after_user; /* with_users: delivery_user_rank of the previous page's last client */
     uint32_t limit;      /* clients: 1 to DELIVERY_PAGE_MAX */
     /* If not empty, only subscriptions to keys that this user may read are listed and counted. */

@@ -10,7 +10,7 @@ enum {
     PAGE_FORMAT = 2,
     PAGE_FORMAT_USERS = 3,
     PAGE_RESTARTS = 4, /* always set */
-    PAGE_WAVES = 8
+    PAGE_WAVES = 8     /* always set */
 };
 
 enum query_flag {
@@ -22,7 +22,7 @@ enum query_flag {
     IS_SUMMARY = 32,
     WITH_USERS = 64,
     WITH_RESTARTS = 128, /* always set */
-    WITH_WAVES = 256,
+    WITH_WAVES = 256,    /* always set */
     QUERY_FLAGS = 511
 };
 
@@ -57,7 +57,7 @@ void delivery_query_write(const struct delivery_query *q, struct buf *out)
     int flags = (q->has_environment ? HAS_ENVIRONMENT : 0) | (q->has_text ? HAS_TEXT : 0) |
                 (q->has_client ? HAS_CLIENT : 0) | (q->has_state ? HAS_STATE : 0) |
                 (q->has_after ? HAS_AFTER : 0) | (q->summary ? IS_SUMMARY : 0) |
-                (q->with_users ? WITH_USERS : 0) | WITH_RESTARTS | (q->with_waves ? WITH_WAVES : 0);
+                (q->with_users ? WITH_USERS : 0) | WITH_RESTARTS | WITH_WAVES;
     buf_u8(out, QUERY_FORMAT);
     buf_varint(out, (uint64_t)flags);
     buf_u8(out, q->kind);
@@ -84,7 +84,6 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
                                     .has_state = flags & HAS_STATE,
                                     .has_after = flags & HAS_AFTER,
                                     .with_users = flags & WITH_USERS,
-                                    .with_waves = flags & WITH_WAVES,
                                     .summary = flags & IS_SUMMARY };
     out->kind = (uint8_t)take_number(&r, DELIVERY_KINDS - 1);
     out->state = (uint8_t)take_number(&r, DELIVERY_STATES - 1);
@@ -213,8 +212,7 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     if (q->with_users)
         buf_sized(out, c->user);
     buf_sized(out, c->labels);
-    if (q->with_waves)
-        buf_sized(out, span_of(c->waves.data, c->waves.size));
+    buf_sized(out, span_of(c->waves.data, c->waves.size));
     buf_u8(out, c->owner != NULL);
     buf_varint(out, (uint64_t)c->since_ms);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
@@ -296,8 +294,7 @@ void delivery_page_write(const struct delivery_table *t, const struct delivery_q
 {
     struct walk w = { .q = q, .out = out, .start = out->len };
     CHECK(q->limit > 0 && q->limit <= DELIVERY_PAGE_MAX);
-    buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) | PAGE_RESTARTS |
-                    (q->with_waves ? PAGE_WAVES : 0));
+    buf_u8(out, (q->with_users ? PAGE_FORMAT_USERS : PAGE_FORMAT) | PAGE_RESTARTS | PAGE_WAVES);
     tree_walk(&t->clients, visit, &w);
     buf_u8(out, 0);
     buf_u8(out, w.more);
@@ -326,7 +323,7 @@ static void read_item(struct reader *r, struct delivery_item *i)
     i->error = take_text(r, DELIVERY_ERROR_MAX);
 }
 
-static void read_entry(struct reader *r, bool with_user, bool with_waves, struct arena *arena,
+static void read_entry(struct reader *r, bool with_user, struct arena *arena,
                        struct delivery_entry *e)
 {
     enum { ITEM_MIN = 10 };
@@ -335,8 +332,7 @@ static void read_entry(struct reader *r, bool with_user, bool with_waves, struct
     if (with_user)
         e->user = take_text(r, DELIVERY_USER_MAX);
     e->labels = take_text(r, DELIVERY_LABELS_MAX);
-    if (with_waves)
-        e->waves = take_text(r, SIZE_MAX);
+    e->waves = take_text(r, SIZE_MAX);
     e->connected = take_number(r, 1);
     e->since_ms = (int64_t)take_number(r, INT64_MAX);
     uint64_t n = take_number(r, r->rest.len / ITEM_MIN);
@@ -349,7 +345,6 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
 {
     struct reader r = { bytes, false };
     uint64_t format = take_number(&r, 127);
-    bool with_waves = format & PAGE_WAVES;
     format &= ~(uint64_t)(PAGE_RESTARTS | PAGE_WAVES);
     *out = (struct delivery_page){ .n = 0 };
     if (r.bad || (format != PAGE_FORMAT && format != PAGE_FORMAT_USERS))
@@ -358,7 +353,7 @@ enum err delivery_page_read(struct span bytes, struct arena *arena, struct deliv
     while (!r.bad && take_number(&r, 1)) {
         if (out->n == DELIVERY_PAGE_MAX)
             return ERR_CORRUPT;
-        read_entry(&r, format == PAGE_FORMAT_USERS, with_waves, arena, &out->entries[out->n++]);
+        read_entry(&r, format == PAGE_FORMAT_USERS, arena, &out->entries[out->n++]);
     }
     out->more = take_number(&r, 1);
     for (int i = 0; i < DELIVERY_STATES; i++)

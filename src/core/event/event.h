@@ -113,8 +113,7 @@ bool event_is_new_secret_version(const struct kv *kv, const struct kv_version *w
 /* Adds to `t` the record of a fact that no other key shows. It stores the kind, project,
  * environment, object, actor, reason, details and keys of `e`; the time is that of the transaction.
  * `name` identifies the fact among those of its kind. If it is recorded already, this adds nothing
- * and returns false. The caller must have checked FEATURE_0_5. The record is local, so `t` must
- * have no key that regions share. */
+ * and returns false. The record is local, so `t` must have no key that regions share. */
 bool event_record(struct txn *t, const struct kv *kv, const struct event *e, struct span name);
 
 /* ---- who may see it ---- */

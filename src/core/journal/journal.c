@@ -157,7 +157,7 @@ void journal_save(const struct journal *j, struct buf *out)
     buf_varint(out, j->n);
     if (j->n)
         buf_span(out, span_from(buf_all(&j->bytes), *start_of(j, 0)));
-    if (j->receipts.oldest) /* Release 0.4 does not know them. */
+    if (j->receipts.oldest) /* A checkpoint of release 0.4 has none. */
         receipts_save(&j->receipts, out);
 }
 

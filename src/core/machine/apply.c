@@ -527,30 +527,6 @@ bool machine_is_legacy(const struct machine *m, int64_t revision)
     return revision > 0 && revision <= m->legacy_revision;
 }
 
-static unsigned level_of(enum machine_feature feature)
-{
-    return feature == FEATURE_0_4 ? MACHINE_LEVEL_0_4 : MACHINE_LEVEL_0_5;
-}
-
-bool machine_began_with(const struct machine *m, enum machine_feature feature)
-{
-    return m->first_level >= level_of(feature);
-}
-
-bool machine_supports(const struct machine *m, enum machine_feature feature)
-{
-    if (m->level < level_of(feature))
-        return false;
-    bool has_only_new_data = machine_began_with(m, FEATURE_0_5) && !m->has_joined;
-    return feature != FEATURE_MIGRATED || has_only_new_data ||
-           kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
-}
-
-bool machine_is_new(const struct machine *m)
-{
-    return m->level == MACHINE_LEVEL_FIRST && (m->was_imported || kv_revision(m->kv) <= 1);
-}
-
 /* Of two that leaders have proposed, one after the other, the higher counts. */
 static enum err apply_level(struct apply *a)
 {
@@ -588,18 +564,23 @@ static enum err apply_flag_usage(struct apply *a)
     return ERR_OK;
 }
 
-/* The tokens of a cluster that joins were issued by its former root. Their user and policy names
- * would now refer to those of the other regions. */
-static void revoke_vault_tokens(struct apply *a)
+static void delete_prefix(struct apply *a, enum keys_prefix_id row)
 {
-    static const enum keys_prefix_id rows[] = { KEYS_CUBBYHOLE, KEYS_TOKEN };
-    for (size_t i = 0; i < sizeof(rows) / sizeof(*rows); i++) {
-        struct kv_delete all = { .key = keys_prefix(rows[i]),
-                                 .range_end = keys_prefix_end(rows[i]) };
-        struct kv_delete_result gone;
-        enum err e = kv_delete(a->machine->kv, &all, a->arena, &gone);
-        CHECK(e == ERR_OK);
-    }
+    struct kv_delete all = { .key = keys_prefix(row), .range_end = keys_prefix_end(row) };
+    struct kv_delete_result gone;
+    enum err e = kv_delete(a->machine->kv, &all, a->arena, &gone);
+    CHECK(e == ERR_OK);
+}
+
+/* The tokens of a cluster that joins were issued by its former root. Their user and policy names
+ * would now refer to those of the other regions. Its markers describe its former data, and the home
+ * may not have had those migrations yet. */
+static void forget_own_past(struct apply *a)
+{
+    delete_prefix(a, KEYS_CUBBYHOLE);
+    delete_prefix(a, KEYS_TOKEN);
+    if (machine_supports(a->machine, FEATURE_0_6))
+        delete_prefix(a, KEYS_MIGRATED);
 }
 
 /* True if the command, should it succeed, deletes this region's copy of the shared keys or
@@ -689,7 +670,7 @@ static enum err apply_region(struct apply *a)
     if ((joined || replaced) && !done.began)
         begin(a);
     if (joined) {
-        revoke_vault_tokens(a);
+        forget_own_past(a);
         a->machine->has_joined = true;
     }
     if (replaced)

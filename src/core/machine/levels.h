@@ -47,5 +47,5 @@ enum {
     /* The journal records the deletions of users that arrive from other regions. */
     MACHINE_LEVEL_REMOTE_USER_DELETES = 31,
     MACHINE_LEVEL_0_4 = 32, /* every command, rule and format that came after release 0.3 */
-    MACHINE_LEVEL_0_5 = 33, /* the same after release 0.4; see machine_supports */
+    MACHINE_LEVEL_0_5 = 33, /* the same after release 0.4; later ones are in feature.def */
 };

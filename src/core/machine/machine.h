@@ -17,6 +17,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "base/version.h"
 #include "core/alarm/alarm.h"
 #include "core/auth/auth.h"
 #include "core/journal/journal.h"
@@ -35,8 +36,8 @@
 #ifndef MACHINE_LEVEL
 #define MACHINE_LEVEL 34
 #endif
-/* The version of release 0.4. A lower one only replays old entries, and serves no client. */
-enum { MACHINE_LEVEL_FLOOR = 32 };
+/* A lower version only replays old entries, and serves no client. */
+enum { MACHINE_LEVEL_FLOOR = CONFMAN_FLOOR };
 _Static_assert(MACHINE_LEVEL_FLOOR <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
 /* A local key. It is written when a removed region deletes its copy of the shared keys, and again
@@ -53,15 +54,15 @@ struct machine {
     struct journal *journal;
     struct usage_table *usage; /* when flags were last evaluated */
     /* When the cluster began to save those times, and when it was last restored from a backup. Both
-     * are 0 below the floor. */
+     * are 0 below version 32. */
     int64_t usage_since_ms, restored_ms;
     struct region_state *region; /* NULL until the first command of regions */
     struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
     /* The store's revision when the cluster version rose from that of release 0.1 or 0.2 straight
-     * to the floor or above, or 0 if it never did. See machine_is_legacy. */
+     * to 32 or above, or 0 if it never did. See machine_is_legacy. */
     int64_t legacy_revision;
-    /* The version at which the cluster began. It is 0 if that was below the floor, and can
+    /* The version at which the cluster began. It is 0 if that was below 32, and can
      * be 0 for a cluster that joined other regions at that version. */
     uint8_t first_level;
     bool has_joined;    /* it has joined other regions, whose shared data may be older */
@@ -85,21 +86,29 @@ struct machine {
  * rely on the meaning that 0.3 gave them. */
 bool machine_is_legacy(const struct machine *m, int64_t revision);
 
-/* What a cluster gains as its version rises. */
+/* What a cluster gains as its version rises: one feature for each release. */
 enum machine_feature {
-    /* The version has reached the floor. Without it, a member is not ready and proposes only the
-     * raise, so the code of a feature never has to ask. */
-    FEATURE_0_4,
-    /* Every member knows the commands and records of release 0.5. Without it, a request that needs
-     * one is refused with ERR_LEVEL. */
-    FEATURE_0_5,
-    /* In addition, the home region has recorded what old objects must keep (node/migration). A
-     * refusal that would cut running traffic without that record begins only now. */
-    FEATURE_MIGRATED,
+#define FEATURE(NAME, level, marker) NAME,
+#include "core/machine/feature.def"
+#undef FEATURE
+    FEATURE_COUNT,
+    FEATURE_NEWEST = FEATURE_COUNT - 1,
+    /* Without it, a member is not ready and proposes only the raise. So only the replica and the
+     * pipeline ask for it, and nobody asks for an earlier one. */
+    FEATURE_FLOOR = FEATURE_0_5,
 };
+/* True if every member knows the commands and records of that release. Until then, a request that
+ * needs one is refused with ERR_LEVEL. */
 bool machine_supports(const struct machine *m, enum machine_feature feature);
-/* True if the cluster has had FEATURE_0_4 or FEATURE_0_5 from its start. */
+/* True if, in addition, the home region has recorded what older objects must keep (node/migration).
+ * A refusal that would cut running traffic without that record begins only now. */
+bool machine_has_migrated(const struct machine *m, enum machine_feature feature);
+/* Returns the key that ends the migrations of that release. It is empty for FEATURE_0_4. */
+struct span machine_marker(enum machine_feature feature);
+/* True if the cluster has had the feature from its start. */
 bool machine_began_with(const struct machine *m, enum machine_feature feature);
+/* Returns the version to which data from below the floor must rise next. */
+uint8_t machine_next_level_to_floor(const struct machine *m);
 /* True if the cluster has no version yet, and no data that an earlier release may have written. */
 bool machine_is_new(const struct machine *m);
 
@@ -451,7 +460,7 @@ struct reply {
             size_t n;
             uint64_t id; /* MEMBER_...: whom it was about */
             uint64_t cluster, self, leader, term, last_index, commit_index, applied_index, level;
-            bool migrated; /* FEATURE_MIGRATED */
+            bool migrated; /* machine_has_migrated, for this release */
         } members;
         struct {
             bool enabled;

@@ -80,7 +80,7 @@ static bool is_fence_compare(const struct request *r, const struct kv_compare *c
 static bool is_directory_record(const struct machine *m, const struct request *r, struct span key)
 {
     return !r->plain && span_starts(key, keys_prefix(KEYS_DIRECTORY)) && machine_puts_fence(r) &&
-           machine_supports(m, FEATURE_0_5);
+           m->level >= MACHINE_LEVEL_0_5;
 }
 
 /* The verbs put and delete include propose, but their grants hold no permission on the keys of

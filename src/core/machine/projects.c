@@ -55,7 +55,7 @@ static struct span project_of_key(const struct machine *m, const struct auth_goa
 static bool gains_git_key(const struct machine *m, const struct auth_goal *g, struct span project)
 {
     struct arena arena;
-    if (g->deletes_user || !machine_supports(m, FEATURE_0_5))
+    if (g->deletes_user || m->level < MACHINE_LEVEL_0_5)
         return false;
     arena_open(&arena, m->alloc);
     bool gains = project_is_git_user(m->kv, project, g->user, &arena);
@@ -69,7 +69,7 @@ static bool is_preview_key(const struct machine *m, const struct request *r, str
     const struct auth_goal *g = r->goal;
     struct project_role key;
     struct arena scratch;
-    if (r->type != REQUEST_TXN || !machine_supports(m, FEATURE_0_5) ||
+    if (r->type != REQUEST_TXN || m->level < MACHINE_LEVEL_0_5 ||
         !(g->n_roles ? project_role_parse(g->roles[0], &key)
                      : project_key_of(m->auth, g->user, &key)))
         return false;
@@ -305,7 +305,7 @@ void machine_follow_projects(struct machine *m, const struct command *c,
     }
     if (disables && m->level >= MACHINE_LEVEL_0_4) /* Sessions are dated by the auth revision. */
         auth_source_changed(m->auth);
-    own = own && machine_supports(m, FEATURE_0_5);
+    own = own && m->level >= MACHINE_LEVEL_0_5;
     if (m->level < MACHINE_LEVEL_0_4 ||
         !(projects || own ||
           (environments && kv_has_keys(m->kv, records, keys_prefix_end(KEYS_PROJECT)))))

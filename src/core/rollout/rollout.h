@@ -585,7 +585,7 @@ enum rollout_client_flag {
      * list. Members send this flag only before the rollout starts. */
     ROLLOUT_UNCOUNTED = 1 << 27,
     ROLLOUT_NEEDS_RESTART = 1 << 28, /* the client cannot apply the new values while it runs */
-    ROLLOUT_HAS_LIFETIME = 1 << 29,  /* it is gone; sent only with FEATURE_0_5 */
+    ROLLOUT_HAS_LIFETIME = 1 << 29,  /* it is gone */
     ROLLOUT_SUCCEEDED = 1 << 30,     /* it has left because its work is done */
 };
 struct rollout_client {

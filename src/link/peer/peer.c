@@ -185,7 +185,7 @@ void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
 {
     static const uint8_t zeros[PEER_HEAD];
     CHECK(f->type > 0 && f->type < PEER_TYPES);
-    CHECK(peer_is_greeting(f->type) || version >= peer_since(f->type));
+    CHECK(peer_is_greeting(f->type) || version > 0);
     size_t start = out->len;
     buf_put(out, zeros, PEER_HEAD);
     codecs[f->type].encode(out, f);
@@ -198,11 +198,6 @@ void peer_encode(const struct peer_frame *f, uint8_t version, struct buf *out)
     store_u32(head + 8, crc32c(0, head, PEER_HEAD + len));
 }
 
-uint8_t peer_since(enum peer_type type)
-{
-    return type >= PEER_AUDIT_ASK ? 33 : 1;
-}
-
 /* in has a head at least. */
 static enum err read_head(struct span in, uint8_t version, struct head *h)
 {
@@ -213,7 +208,7 @@ static enum err read_head(struct span in, uint8_t version, struct head *h)
     if (h->version == 0 || h->version != (peer_is_greeting(h->type) ? PEER_GREETING : version))
         return ERR_FORMAT;
     bool sound = h->len <= PEER_FRAME_MAX && h->type > 0 && h->type < PEER_TYPES && !h->zeros[0] &&
-                 !h->zeros[1] && !h->zero && h->version >= peer_since(h->type);
+                 !h->zeros[1] && !h->zero;
     return sound ? ERR_OK : ERR_CORRUPT;
 }
 

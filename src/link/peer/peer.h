@@ -17,7 +17,7 @@
 #define PEER_VERSION 34
 #endif
 #ifndef PEER_VERSION_MIN
-#define PEER_VERSION_MIN 32
+#define PEER_VERSION_MIN 33
 #endif
 _Static_assert(1 <= PEER_VERSION_MIN && PEER_VERSION_MIN <= PEER_VERSION && PEER_VERSION <= 255,
                "a byte, and never 0");
@@ -97,9 +97,6 @@ struct peer_frame {
 
 /* HELLO to JOINED, and REGION: said before a version is chosen, the same in all. */
 bool peer_is_greeting(unsigned type);
-
-/* The first version that has it, or 1 if all from PEER_VERSION_MIN on do. */
-uint8_t peer_since(enum peer_type type);
 
 /* Appends head and body, in the version that was chosen (0: none was; only greetings). A bug: bytes
  * over their bound; entries that do not follow one another, or any in a message that is no

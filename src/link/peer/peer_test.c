@@ -396,7 +396,7 @@ TEST(peer_versions)
     for (unsigned type = 1; type < PEER_TYPES; type++) {
         bool greeting = peer_is_greeting(type);
         kinds[type].make(&b, &f);
-        uint8_t first = greeting ? 0 : peer_since(type);
+        uint8_t first = greeting ? 0 : 1;
         for (uint8_t version = first; version <= PEER_VERSION; version++) {
             buf_reset(&b.bytes);
             peer_encode(&f, version, &b.bytes);

@@ -207,10 +207,7 @@ static bool ask_member(struct audit_gathering *g, const struct member *member)
                                            .awaited = true,
                                            .missing.member = arena_copy(&g->arena, name) };
     if (!peers_send(g->node, member->id, &f))
-        take_refusal(g, i, ERR_UNHEALTHY,
-                     peers_connected(g->node, member->id)
-                         ? "it runs an earlier release, so ask it directly"
-                         : "it cannot be reached");
+        take_refusal(g, i, ERR_UNHEALTHY, "it cannot be reached");
     return g->members[i].awaited;
 }
 

@@ -202,10 +202,7 @@ static void create_key(struct schedule *b)
     follow_seal_key(b);
     cipher_random(b->upload.envelope.key, sizeof(b->upload.envelope.key));
     buf_reset(&b->header);
-    /* While the cluster can be downgraded, release 0.4 must be able to read its backups. */
-    b->upload.envelope.name = machine_supports(&b->node->machine, FEATURE_0_5)
-                                  ? b->upload.name
-                                  : (struct backup_name){ 0 };
+    b->upload.envelope.name = b->upload.name;
     envelope_write_header(&b->upload.envelope,
                           secrets_wrap_backup_key(b->node, b->upload.envelope.key), &b->header);
     b->upload.header = buf_all(&b->header);

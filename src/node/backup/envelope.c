@@ -42,12 +42,10 @@ void envelope_write_header(const struct envelope *e, struct span wrapped_key, st
 {
     CHECK(wrapped_key.len <= WRAPPED_BYTES_MAX);
     buf_text(out, MAGIC);
-    buf_u32(out, name_bytes(e) ? FORMAT : FORMAT_WITHOUT_NAME);
+    buf_u32(out, FORMAT);
     buf_u32(out, (uint32_t)wrapped_key.len);
-    if (name_bytes(e)) {
-        buf_u64(out, e->name.cluster);
-        buf_u64(out, (uint64_t)e->name.at_s);
-    }
+    buf_u64(out, e->name.cluster);
+    buf_u64(out, (uint64_t)e->name.at_s);
     buf_span(out, wrapped_key);
 }
 

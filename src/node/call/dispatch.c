@@ -287,7 +287,7 @@ static void store_write(struct call *call, const struct request *r, struct span 
 {
     struct node *n = call->node;
     bool needs_current_state =
-        r->plain && (call->waiter.dry_run || !machine_supports(&n->machine, FEATURE_0_4) ||
+        r->plain && (call->waiter.dry_run || !machine_supports(&n->machine, FEATURE_FLOOR) ||
                      raw_write_touches_configs(n->machine.kv, r));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);

@@ -99,10 +99,7 @@ static enum err check_configs(struct call *call, const struct request **r,
         return ERR_GUARD_RAW;
     bool overrides = verdict == GUARD_RAW_OVERRIDDEN;
     flag_txn_pin_inheritance(&world, n->machine.kv, given, fence, &n->turn);
-    /* Members of release 0.4 accept any value, so the refusals begin when all have left. */
-    if (machine_supports(&n->machine, FEATURE_0_5))
-        e = config_validate_raw_write(&world, n->machine.kv, overrides, r, fence, &n->turn,
-                                      &detail);
+    e = config_validate_raw_write(&world, n->machine.kv, overrides, r, fence, &n->turn, &detail);
     if (e != ERR_OK) {
         call->refusal = arena_text(&call->arena, span_text(detail));
         return e;
@@ -120,9 +117,6 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
                                       .permits = call_permits,
                                       .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
-    /* From version 33, validation checks the references. */
-    if (e == ERR_OK && !machine_supports(&n->machine, FEATURE_0_5))
-        e = secret_refs_authorize_raw(&world, r, &n->alloc);
     return e == ERR_OK ? flag_authorize_raw_write(&world, n->machine.kv, r, &n->alloc) : e;
 }
 

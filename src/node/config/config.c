@@ -196,7 +196,7 @@ static bool migrate(struct node *n, struct txn *t)
 }
 
 const struct subsystem config_subsystem = { .name = "config",
-                                            .migrate = migrate,
+                                            .migrate[FEATURE_0_5] = migrate,
                                             .open = open,
                                             .begin = begin,
                                             .close = close,

@@ -234,8 +234,7 @@ static void record_publication(struct node *n, struct task *t, const struct rota
     struct event e = { .kind = EVENT_ROTATION_DONE };
     struct txn txn = { .arena = &n->turn };
     if (r->count == t->recorded_count || !rotation_get_secret(r, &e.project, &e.object) ||
-        r->published_ms < loop_wall_ms(n->loop) - NEWS_MS ||
-        !machine_supports(&n->machine, FEATURE_0_5))
+        r->published_ms < loop_wall_ms(n->loop) - NEWS_MS)
         return;
     struct span name =
         arena_format_span(&n->turn, "%lld-%lld", (long long)t->id, (long long)r->count);

@@ -493,10 +493,6 @@ static enum err run_rotation(struct database_call *c)
         return FAIL(c, ERR_NOT_FOUND, "this secret is not rotated");
     if (verb == DATABASE_ASK_CONFIRM && c->written && !is_retired(c, &r))
         return await_retirement(c, &r);
-    if (verb == DATABASE_ASK_CONFIRM && c->written && !machine_supports(&n->machine, FEATURE_0_5))
-        return FAIL(c, ERR_DATABASE_FAILED,
-                    "the old password is retired, but its sessions may still be open, because the "
-                    "upgrade to 0.5 is not finished; end them in the database");
     if (verb == DATABASE_ASK_GET || c->written) {
         if (r.count < c->awaited_count && !r.error.len && r.phase != ROTATION_WAITING &&
             await_engine(c))

@@ -405,7 +405,7 @@ void lookout_note_report(struct node *n, struct lookout *w, const struct doctor_
 bool lookout_is_active(const struct node *n)
 {
     return !n->subsystems.loading && !n->state.stopping && replica_is_caught_up_leader(n) &&
-           machine_supports(&n->machine, FEATURE_0_5) && !node_is_copy(n) &&
+           !node_is_copy(n) &&
            kv_has_keys(n->machine.kv, keys_prefix(KEYS_TARGET), keys_prefix_end(KEYS_TARGET));
 }
 

@@ -78,8 +78,7 @@ struct machine *explain_open_lone_role(const struct machine *m, struct span user
     bool ok = auth_user_add(auth, AUTH_ROOT, SPAN_NONE, true) == ERR_OK &&
               auth_user_grant(auth, AUTH_ROOT, AUTH_ROOT) == ERR_OK && auth_enable(auth) == ERR_OK;
     CHECK(ok);
-    if (machine_supports(m, FEATURE_0_5))
-        auth_narrow_schemas(auth);
+    auth_narrow_schemas(auth);
     /* The role root need not exist. If another role does not, the user gets none. */
     ok = auth_user_add(auth, user, SPAN_NONE, true) == ERR_OK &&
          (span_equal(role, AUTH_ROOT) ||

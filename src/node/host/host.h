@@ -104,10 +104,10 @@ struct subsystem {
     /* Called at the end of each loop iteration. Returns true if more work is ready. */
     bool (*iteration)(struct node *n);
     void (*tick)(struct node *n); /* called every second */
-    /* Records what the objects of release 0.4 must keep (node/migration/migration.h). Adds the next
-     * writes to `t`, with compares on what they depend on. Returns false if nothing is left to
-     * do. */
-    bool (*migrate)(struct node *n, struct txn *t);
+    /* For each release, records what older objects must keep (node/migration/migration.h). Adds the
+     * next writes to `t`, with compares on what they depend on. Returns false if nothing is left
+     * to do. */
+    bool (*migrate[FEATURE_COUNT])(struct node *n, struct txn *t);
     /* Offers a peer frame that the replica does not handle. Returns true if this subsystem consumed
      * it. */
     bool (*frame)(struct node *n, uint64_t from, const struct peer_frame *f);
@@ -169,8 +169,9 @@ void subsystems_on_settings_changed(struct node *n, const struct params *before)
 bool subsystems_run_background_step(struct node *n);
 bool subsystems_on_loop_iteration_end(struct node *n);
 void subsystems_tick(struct node *n);
-/* Returns the first subsystem whose `migrate` callback has work, or NULL. */
-const struct subsystem *subsystems_migrate(struct node *n, struct txn *t);
+/* Returns the first subsystem whose `migrate` callback for the release has work, or NULL. */
+const struct subsystem *subsystems_migrate(struct node *n, enum machine_feature release,
+                                           struct txn *t);
 void subsystems_tick_during_shutdown(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void subsystems_collect_gauges(struct node *n, struct gauges *g);

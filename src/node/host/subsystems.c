@@ -165,11 +165,14 @@ void subsystems_tick(struct node *n)
             n->subsystems.table[i]->tick(n);
 }
 
-const struct subsystem *subsystems_migrate(struct node *n, struct txn *t)
+const struct subsystem *subsystems_migrate(struct node *n, enum machine_feature release,
+                                           struct txn *t)
 {
-    for (size_t i = 0; i < n->subsystems.n; i++)
-        if (n->subsystems.table[i]->migrate && n->subsystems.table[i]->migrate(n, t))
-            return n->subsystems.table[i];
+    for (size_t i = 0; i < n->subsystems.n; i++) {
+        const struct subsystem *s = n->subsystems.table[i];
+        if (s->migrate[release] && s->migrate[release](n, t))
+            return s;
+    }
     return NULL;
 }
 

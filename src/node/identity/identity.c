@@ -151,7 +151,7 @@ const struct subsystem identity_subsystem = { .name = "identity",
                                               .installed = installed,
                                               .iteration = on_iteration,
                                               .tick = on_tick,
-                                              .migrate = accounts_migrate,
+                                              .migrate[FEATURE_0_5] = accounts_migrate,
                                               .frame = token_on_peer_usage_report,
                                               .measure = measure };
 

@@ -26,7 +26,7 @@ enum err account_check_page(struct call *call, struct span user)
     struct node *n = call->node;
     struct project_role role;
     if (!project_key_of(n->machine.auth, user, &role) ||
-        !machine_supports(&n->machine, FEATURE_MIGRATED))
+        !machine_has_migrated(&n->machine, FEATURE_0_5))
         return ERR_OK;
     return c->page == PAGE_EVALUATES && (c->ticket || has_cors(n, c->said)) ? ERR_OK
                                                                             : ERR_KEY_IN_PAGE;

@@ -40,7 +40,7 @@ bool mesh_are_all_region_catalogs_loaded(const struct node *n)
 /* Without authentication anybody can get any certificate, so a denial would protect nothing. */
 bool mesh_denies_unlisted_callers(const struct node *n)
 {
-    return auth_enabled(n->machine.auth) && machine_supports(&n->machine, FEATURE_MIGRATED);
+    return auth_enabled(n->machine.auth) && machine_has_migrated(&n->machine, FEATURE_0_5);
 }
 
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
@@ -287,5 +287,5 @@ const struct subsystem mesh_subsystem = { .name = "mesh",
                                           .reauthorize = mesh_streams_reauthorize,
                                           .iteration = on_iteration,
                                           .tick = on_tick,
-                                          .migrate = mesh_migrate,
+                                          .migrate[FEATURE_0_5] = mesh_migrate,
                                           .measure = measure };

@@ -1,6 +1,5 @@
 /* Runs the subsystems' migrations on the leader of the home region. */
 #include "node/migration/migration.h"
-#include "core/keys/keys.h"
 #include "core/region/table/table.h"
 #include "core/txn/txn.h"
 #include "node/audit/audit.h"
@@ -33,26 +32,66 @@ static void on_replied(struct waiter *waiter, const struct reply *reply)
     node_schedule_immediate_loop_iteration(m->node);
 }
 
-/* A new cluster has nothing to migrate, and needs the key only to tell other regions so. Without
- * regions it stays empty, as etcd's clients expect of a new cluster. */
-static bool is_due(struct node *n)
+static bool lacks_marker(const struct machine *m, enum machine_feature release)
 {
-    const struct machine *m = &n->machine;
-    return machine_supports(m, FEATURE_0_5) && !kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0) &&
-           (!machine_supports(m, FEATURE_MIGRATED) || regions_current_table(m->regions)) &&
-           replica_is_caught_up_leader(n) && replica_is_home_region_leader(n);
+    return machine_supports(m, release) && !kv_get(m->kv, machine_marker(release), 0);
 }
 
-/* Returns the name of a migration that has work left, or NULL. */
-static const char *plan_next(struct node *n, struct txn *t, struct span *author)
+/* Returns the oldest release whose migrations can run and are not done, or FEATURE_COUNT. */
+static enum machine_feature first_unfinished(const struct machine *m)
 {
-    if (machine_supports(&n->machine, FEATURE_MIGRATED))
-        return NULL;
-    const struct subsystem *busy = subsystems_migrate(n, t);
+    for (enum machine_feature release = FEATURE_0_5; release < FEATURE_COUNT; release++)
+        if (machine_supports(m, release) && !machine_has_migrated(m, release))
+            return release;
+    return FEATURE_COUNT;
+}
+
+/* A new cluster has nothing to migrate, and needs the markers only to tell other regions so.
+ * Without regions it stays empty, as etcd's clients expect of a new cluster. */
+bool migration_has_work(const struct machine *m)
+{
+    for (enum machine_feature release = FEATURE_0_5; release < FEATURE_COUNT; release++)
+        if (lacks_marker(m, release) &&
+            (!machine_has_migrated(m, release) || regions_current_table(m->regions)))
+            return true;
+    return false;
+}
+
+/* Returns the name of a migration of that release that has work left, or NULL. */
+static const char *plan_writes(struct node *n, enum machine_feature release, struct txn *t,
+                               struct span *author)
+{
+    const struct subsystem *busy = subsystems_migrate(n, release, t);
     return busy                            ? busy->name
+           : release != FEATURE_0_5        ? NULL
            : migrate_projects(n, t)        ? "projects"
            : migrate_batches(n, t, author) ? "batches"
                                            : NULL;
+}
+
+const char *migration_plan(struct node *n, struct txn *t, struct span *author)
+{
+    const struct machine *m = &n->machine;
+    enum machine_feature last = first_unfinished(m);
+    const char *busy = last < FEATURE_COUNT ? plan_writes(n, last, t, author) : NULL;
+    if (busy)
+        return busy;
+    /* A marker never exists without the earlier ones, which a cluster may not have needed yet. */
+    for (enum machine_feature r = FEATURE_0_5; r < FEATURE_COUNT && r <= last; r++) {
+        if (!lacks_marker(m, r))
+            continue;
+        struct buf version;
+        buf_open(&version, t->arena->alloc);
+        buf_format(&version, "%d", m->level);
+        txn_put(t, machine_marker(r), &version);
+    }
+    return "marker";
+}
+
+static bool is_due(struct node *n)
+{
+    return migration_has_work(&n->machine) && replica_is_caught_up_leader(n) &&
+           replica_is_home_region_leader(n);
 }
 
 static bool step(struct node *n)
@@ -66,17 +105,10 @@ static bool step(struct node *n)
     }
     struct txn t = { .arena = &n->turn };
     struct span author = SPAN("migration");
-    const char *busy = plan_next(n, &t, &author);
-    m->step = busy ? busy : "last";
-    if (busy && !t.n_ops) {
+    m->step = migration_plan(n, &t, &author);
+    if (!t.n_ops) {
         m->step = NULL; /* It waits for data, so the next tick asks again. */
         return false;
-    }
-    if (!busy) {
-        struct buf version;
-        buf_open(&version, &n->alloc);
-        buf_format(&version, "%d", n->machine.level);
-        txn_put(&t, keys_prefix(KEYS_MIGRATED), &version);
     }
     struct request r = txn_to_request(&t, true);
     r.author = author;

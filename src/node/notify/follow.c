@@ -248,7 +248,6 @@ static bool step(struct node *n)
     s->is_due = false;
     /* Until a restore is recorded, an old position cannot be told from a new one. */
     bool leads = replica_is_caught_up_leader(n) && !node_is_copy(n) &&
-                 machine_supports(&n->machine, FEATURE_0_5) &&
                  !node_was_restored_after(n, INT64_MAX);
     if (!leads || s->term != n->header.term)
         close_recipients(n);

@@ -115,7 +115,7 @@ static enum err add(struct target_call *c)
     struct notify_address to;
     struct buf value;
     uint8_t random[NOTIFY_SECRET_BYTES];
-    enum err e = machine_supports(&n->machine, FEATURE_0_5) ? check_address(c, t, &to) : ERR_LEVEL;
+    enum err e = check_address(c, t, &to);
     if (e != ERR_OK || (e = resolve_environments(c, t)) != ERR_OK)
         return e;
     struct span key = notify_target_key(t->project, t->name, c->arena);

@@ -108,8 +108,6 @@ int64_t pki_require_ca(struct pki_work *w)
 enum err pki_save_ca(struct pki_work *w, const struct pki_ca *ca)
 {
     struct node *n = w->request->call->node;
-    if (!machine_supports(&n->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     pki_require_ca(w);
     pki_put_ca(n, ca, w->txn);
     return w->txn->ops[w->txn->n_ops - 1].put.value.len <= CA_BYTES_MAX
@@ -466,8 +464,6 @@ enum err pki_set_up(struct pki_work *w, const struct pki_setup *setup, struct pk
     enum err e = ERR_OK;
     if (!j)
         return ERR_OK;
-    if (!machine_supports(&call->node->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     int64_t basis = pki_require_ca(w);
     if (j->basis != basis) {
         j->basis = basis;

@@ -67,8 +67,6 @@ enum err pki_save_role(struct pki_work *w, struct span name, const struct pki_ro
     struct node *n = w->request->call->node;
     struct jsonw json;
     struct buf b;
-    if (!machine_supports(&n->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     if (!role->project.len &&
         (!bearer_name_good(name) || span_contains(name, SPAN(PROJECT_KEY_SEPARATOR))))
         return PKI_FAIL(w, ERR_BAD_REQUEST,

@@ -270,8 +270,8 @@ static void report(struct call_request *request)
     struct txn t = { .arena = &q->node->turn };
     struct sighting s = { .ends_s = 0 };
     const char *why = NULL;
-    if (!c || !machine_supports(&q->node->machine, FEATURE_0_5)) {
-        call_refuse_http(request->call, ERR_UNHEALTHY, "the cluster is starting or being upgraded");
+    if (!c) {
+        call_refuse_http(request->call, ERR_UNHEALTHY, "the cluster is starting");
         return;
     }
     if (!jdoc_get(body, "instance_id")) {

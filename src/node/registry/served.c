@@ -215,8 +215,7 @@ void served_note(struct node *n, const struct catalog_instance *i, size_t at, st
 {
     struct txn t = { .arena = &n->turn };
     struct catalog_record r;
-    if (!i || !i->record || !i->service || i->hidden || at >= i->n_checks ||
-        !replica_leader_id(n) || !machine_supports(&n->machine, FEATURE_0_5))
+    if (!i || !i->record || !i->service || i->hidden || at >= i->n_checks || !replica_leader_id(n))
         return;
     catalog_read_instance_record(i, t.arena, &r);
     struct sighting s = { .key = served_key(kv_key(i->record), &r.checks[at], t.arena) };

@@ -463,7 +463,7 @@ bool cluster_can_serve_reads(const struct node *n)
 {
     const struct replica *r = n->state.replica;
     uint64_t applied = n->machine.applied_index;
-    return machine_supports(&n->machine, FEATURE_0_4) && cluster_auth_is_loaded(n) &&
+    return machine_supports(&n->machine, FEATURE_FLOOR) && cluster_auth_is_loaded(n) &&
            !cluster_is_catching_up_after_join(n) &&
            (r->cluster.alone || (applied > 0 && applied >= r->stored_commit));
 }

@@ -150,10 +150,8 @@ void cluster_version_try_raise(struct node *n)
     struct request r = { .type = REQUEST_LEVEL,
                          .author = SPAN("level"),
                          .auth_revision = REQUEST_BY_NODE };
-    /* Old data always stops at the floor. From the first version straight to a later one, it would
-     * pass for the data of a new cluster, and miss its migrations. */
-    bool to_floor = !machine_supports(&n->machine, FEATURE_0_4) && !machine_is_new(&n->machine);
-    r.level = to_floor ? MACHINE_LEVEL_FLOOR : (uint8_t)common_version(n);
+    bool to_floor = !machine_supports(&n->machine, FEATURE_FLOOR) && !machine_is_new(&n->machine);
+    r.level = to_floor ? machine_next_level_to_floor(&n->machine) : (uint8_t)common_version(n);
     if (r.level <= n->machine.level) {
         /* Any write may end the hold. */
         n->state.replica->level_news = !replica_is_newest_version(n->machine.level);

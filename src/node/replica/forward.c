@@ -199,7 +199,7 @@ static void serve_ready(struct node *n)
     while (i < f->batches.n && !transfer_is_loading_snapshot(n)) {
         struct read_batch b = f->batches.items[i];
         bool behind =
-            b.index > n->machine.applied_index || !machine_supports(&n->machine, FEATURE_0_4);
+            b.index > n->machine.applied_index || !machine_supports(&n->machine, FEATURE_FLOOR);
         if (!b.known || (b.readers.n && behind)) {
             i++;
             continue;

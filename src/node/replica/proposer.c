@@ -27,9 +27,7 @@ bool replica_has_applied_known_commit(const struct node *n)
 /* Below the floor, only the raise may enter the log. It comes soon, so the error is retryable. */
 static enum err check_cluster_version(const struct node *n, const struct request *r)
 {
-    bool allowed = r->type == REQUEST_LEVEL || machine_supports(&n->machine, FEATURE_0_4);
-    if (allowed && r->basis && !machine_supports(&n->machine, FEATURE_0_5))
-        return ERR_LEVEL;
+    bool allowed = r->type == REQUEST_LEVEL || machine_supports(&n->machine, FEATURE_FLOOR);
     return allowed ? ERR_OK : ERR_NO_LEADER;
 }
 
@@ -792,7 +790,7 @@ void proposer_expire_requests(struct node *n)
 bool replica_can_skip_read_index(struct node *n)
 {
     if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone ||
-        !machine_supports(&n->machine, FEATURE_0_4))
+        !machine_supports(&n->machine, FEATURE_FLOOR))
         return false;
     /* In a cluster of one, no client can have seen the effects of the large delete that is being
      * applied in steps, so the read can be ordered before that delete. */

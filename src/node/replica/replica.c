@@ -35,7 +35,7 @@ uint64_t replica_leader_id(const struct node *n)
 
 bool replica_is_caught_up_leader(const struct node *n)
 {
-    return n->state.replica->counting && machine_supports(&n->machine, FEATURE_0_4);
+    return n->state.replica->counting && machine_supports(&n->machine, FEATURE_FLOOR);
 }
 
 const struct cluster *replica_members(const struct node *n)

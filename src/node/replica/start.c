@@ -131,8 +131,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 static bool check_hold_level(const struct node *n)
 {
     return !n->params.hold_level || replica_supports_version((uint64_t)n->params.hold_level) ||
-           slog_failure("hold-level", "this release cannot hold a cluster version below 32: remove "
-                                      "the option, or set it to 32");
+           slog_failure("hold-level", "this release cannot hold a cluster version below 33: remove "
+                                      "the option, or set it to 33");
 }
 
 /* Handles --auto-join: opens the data directory, or starts joining if this member has no ID yet. If

@@ -136,7 +136,7 @@ static enum region_refusal validate_hello(const struct replication *r,
 {
     const struct node *n = r->n;
     if (transfer_is_loading_snapshot(n) || n->state.stopping ||
-        !machine_supports(&n->machine, FEATURE_0_4) ||
+        !machine_supports(&n->machine, FEATURE_FLOOR) ||
         ((node_is_copy(n) || n->params.data_dir_is_copied) && h->cluster != n->header.cluster_id))
         return REGION_REFUSED_NOT_READY;
     if (h->version_min > REGION_PROTOCOL_VERSION || h->version_max < oldest_version(r))
@@ -188,11 +188,6 @@ static bool on_hello_reply(struct replication *r, struct remote_region *x,
     if (!x->channel.member)
         slog(SLOG_INFO, "connected to a region", "region=%s url=%s", x->channel.name,
              slog_quote(x->url));
-    if (!x->channel.member && x->channel.version < REGION_PROTOCOL_VERSION_CONFLICTS)
-        slog(SLOG_WARN,
-             "a region runs a release before 0.4: it replicates, but failover and recovery are "
-             "refused until it is upgraded",
-             "region=%s", x->channel.name);
     x->refusal = 0;
     x->error[0] = 0;
     channel_up(r, &x->channel);

@@ -31,8 +31,8 @@ static struct stored read_setting(const struct node *n)
 {
     struct stored s = read_stored(n);
     if (!s.mode)
-        s.mode = machine_supports(&n->machine, FEATURE_MIGRATED) ? REGION_FAILOVER_MANUAL
-                                                                 : REGION_FAILOVER_UNFENCED;
+        s.mode = machine_has_migrated(&n->machine, FEATURE_0_5) ? REGION_FAILOVER_MANUAL
+                                                                : REGION_FAILOVER_UNFENCED;
     return s;
 }
 

@@ -50,7 +50,7 @@ void region_update_notes(struct replication *r)
     struct node *n = r->n;
     const struct region_table *t = region_active_table(r);
     int self = t ? region_find_index_by_name(t, region_own_name(r)) : -1;
-    if (self < 0 || r->state != REGION_REPORTED_UP || !machine_supports(&n->machine, FEATURE_0_5))
+    if (self < 0 || r->state != REGION_REPORTED_UP)
         return;
     uint64_t move = missed_move(n, &t->regions[self]);
     struct buf value;

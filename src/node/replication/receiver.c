@@ -387,12 +387,6 @@ static void find_emergencies(struct replication *r, struct replication_receiver 
     in->examined = in->received;
 }
 
-/* Below cluster version 33, some members may be unable to decode the record of a large change. */
-static bool all_members_can_apply(const struct replication *r, const struct region_record *rec)
-{
-    return rec->n_ops <= region_ops_max(machine_supports(&r->n->machine, FEATURE_0_5));
-}
-
 static bool propose_next(struct replication *r, struct replication_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
@@ -405,7 +399,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
     in->trouble = TROUBLE_NONE;
     bool is_readable = read_queued_record(r, &rest, &c, &rec);
     in->retry_ms = c.bytes.len > LARGE_RECORD_BYTES ? region_now_ms(r) + TICK_MS : 0;
-    if (!is_readable || rec.number != in->logged + 1 || !all_members_can_apply(r, &rec)) {
+    if (!is_readable || rec.number != in->logged + 1) {
         /* The next record is of no use. Fall back to anti-entropy, which compares data with the
          * source region and does not need the record. */
         if (in->source)

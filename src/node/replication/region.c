@@ -483,7 +483,7 @@ const struct subsystem region_subsystem = { .name = "region",
                                             .close = close_subsystem,
                                             .dropped = dropped,
                                             .installed = installed,
-                                            .migrate = failover_migrate,
+                                            .migrate[FEATURE_0_5] = failover_migrate,
                                             .measure = region_update_gauges,
                                             .health = write_health,
                                             .series = region_write_peer_metrics };

@@ -350,8 +350,7 @@ static void record_events(struct replication *r)
 {
     struct node *n = r->n;
     struct txn t = { .arena = &n->turn };
-    if (!replica_is_caught_up_leader(n) || !machine_supports(&n->machine, FEATURE_0_5) ||
-        !regions_local_name(n->machine.regions).len)
+    if (!replica_is_caught_up_leader(n) || !regions_local_name(n->machine.regions).len)
         return;
     event_record_regions(&t, n->machine.kv, n->machine.regions, &r->moves, loop_wall_ms(n->loop));
     if (t.n_ops)

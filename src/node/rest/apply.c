@@ -466,8 +466,7 @@ static bool prepare_draft(struct apply *x)
 static bool wants_record(const struct apply *x)
 {
     const struct change_set *asked = &x->rest->apply->change;
-    return !asked->as && !asked->dry_run && !asked->in_parts && x->d.record.is_stamped &&
-           !x->record.n_compares;
+    return !asked->as && !asked->dry_run && !asked->in_parts && !x->record.n_compares;
 }
 
 /* Returns the options of the part that is next. */
@@ -556,7 +555,7 @@ static bool record(struct apply *x)
  * transaction. A large change has no such limit. */
 static bool needs_large_change(const struct apply *x)
 {
-    return x->stage == CHANGING && !x->is_wide && !x->set.as && x->d.record.is_stamped &&
+    return x->stage == CHANGING && !x->is_wide && !x->set.as &&
            (x->refusal.problem == ERR_REFERENCE_LIMIT || x->refusal.problem == ERR_TOO_MANY_OPS);
 }
 

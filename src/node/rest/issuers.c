@@ -67,8 +67,6 @@ static enum err put(struct issuer_call *c, struct txn *t, struct span key)
     const struct issuer *wanted = call->rest->issuer;
     const char *why;
     struct buf value;
-    if (!machine_supports(&call->node->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     enum err e = check_others(c, wanted);
     if (e != ERR_OK)
         return e;

@@ -125,9 +125,7 @@ static void run(struct call_request *request)
         call_answer_http(call, &a);
         return;
     }
-    enum err e = !machine_supports(m, FEATURE_0_5) ? ERR_LEVEL
-                 : call->rest->deletes             ? plan_remove(c)
-                                                   : plan_add(c);
+    enum err e = call->rest->deletes ? plan_remove(c) : plan_add(c);
     struct request r = as_server(c->plan.txn, call->rest->deletes);
     if (e == ERR_OK)
         call_commit(request, &r);
@@ -222,8 +220,8 @@ static void remove_expired(struct node *n, const struct kv_version *record)
 static void tick(struct node *n)
 {
     struct sweep s = { .node = n };
-    if (!machine_supports(&n->machine, FEATURE_0_5) || !replica_is_home_region_leader(n) ||
-        !replica_is_caught_up_leader(n) || !replica_clock_is_trusted(n))
+    if (!replica_is_home_region_leader(n) || !replica_is_caught_up_leader(n) ||
+        !replica_clock_is_trusted(n))
         return;
     kv_scan(n->machine.kv, keys_prefix(KEYS_ENV_OWN), 0, note_if_expired, &s);
     for (size_t i = 0; i < s.n; i++)

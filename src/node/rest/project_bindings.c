@@ -17,8 +17,6 @@ static enum err check_new_binding(struct project_call *c)
     struct project_request *asked = c->asked;
     struct issuer issuer;
     struct binding other;
-    if (!machine_supports(c->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     if (!may_bind(c))
         return ERR_PERMISSION_DENIED;
     if (!issuer_parse_record(kv_get(c->machine->kv, issuer_store_key(asked->issuer, c->arena), 0),

@@ -86,8 +86,6 @@ static enum err plan_new_key(struct project_call *c, struct auth_goal *goal, str
 {
     struct project_request *asked = c->asked;
     size_t n;
-    if (asked->role.kind == PROJECT_PUBLIC && !machine_supports(c->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     if (asked->key.len > PROJECT_KEY_NAME_MAX) /* It is that of a personal environment. */
         return project_call_fail(c, ERR_PROJECT_INVALID,
                                  "the key's default name is too long; give it another name");

@@ -105,7 +105,7 @@ static enum err check_role_exists(struct project_call *c)
     if (asked->role.kind != PROJECT_AUDITOR || c->change.project.has_auditor)
         return ERR_OK;
     struct span role = project_role_name(asked->role, c->arena);
-    if (!machine_supports(c->machine, FEATURE_MIGRATED))
+    if (!machine_has_migrated(c->machine, FEATURE_0_5))
         return ERR_LEVEL;
     return project_call_fail(
         c, ERR_PROJECT_CONFLICT,

@@ -145,8 +145,6 @@ static enum err execute(struct metric_call *c)
         call_answer_http(call, &a);
         return ERR_OK;
     }
-    if (!machine_supports(&c->node->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     struct span key = project_metric_key(p.name, c->asked->metric.name, c->arena);
     enum err e = call->rest->deletes ? plan_removal(c, key, &t) : plan_set(c, &p, key, &t);
     if (e != ERR_OK)

@@ -58,10 +58,8 @@ static enum err merge_fields(struct project_call *c)
                                         : project_parse_fields(fields, c->arena, p);
     if (why || (why = project_error(p, c->arena)))
         return project_call_fail(c, ERR_PROJECT_INVALID, why);
-    if (machine_supports(c->machine, FEATURE_0_5)) /* A new project needs the name of each role. */
-        p->has_auditor |= c->change.creates || project_add_auditor(p, c->machine->auth, c->arena);
-    if ((p->git_review.n || p->any_emergency) && !machine_supports(c->machine, FEATURE_0_5))
-        return ERR_LEVEL;
+    /* A new project needs the name of each role. */
+    p->has_auditor |= c->change.creates || project_add_auditor(p, c->machine->auth, c->arena);
     if (!c->change.creates)
         return ERR_OK;
     struct project_adoption *a = &c->change.adopted;

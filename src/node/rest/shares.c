@@ -47,8 +47,6 @@ static enum err plan(struct share_call *c)
         return ERR_PROJECT_NOT_FOUND;
     if (!c->changes)
         return ERR_OK;
-    if (!machine_supports(m, FEATURE_0_5))
-        return ERR_LEVEL;
     config_fill_validation_context(call->node, &world);
     return call->rest->deletes
                ? sharing_plan_end(&world, m->kv, s, c->asked->forced, &call->arena, &c->plan)

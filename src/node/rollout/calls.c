@@ -106,10 +106,7 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
         live.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &live.regions);
     }
-    if (a->req->what == ROLLOUTS_CLIENTS && r->state.phase == ROLLOUT_UNDONE &&
-        !machine_supports(&call->node->machine, FEATURE_0_5))
-        http_build_error(ERR_LEVEL, NULL, &call->arena, &out);
-    else if (a->req->what == ROLLOUTS_CLIENTS)
+    if (a->req->what == ROLLOUTS_CLIENTS)
         rest_respond_with_rollout_clients(call->rest, r, live.census ? live.census : &empty_census,
                                           &call->arena, &out);
     else
@@ -388,8 +385,7 @@ static void show_rollout(struct request_state *a)
         return;
     enum err e = rollout_check_read_permission(r, a->call->rest->world, &a->call->arena);
     /* After a direct write, the members know of the rollback only once it is stored. */
-    bool undone = r->state.phase == ROLLOUT_UNDONE && !r->overtaken.len &&
-                  machine_supports(&a->call->node->machine, FEATURE_0_5);
+    bool undone = r->state.phase == ROLLOUT_UNDONE && !r->overtaken.len;
     if (e != ERR_OK) {
         reject(a, e, NULL);
     } else if (undone ? !a->after_rollback : !a->census && r->state.phase < ROLLOUT_DONE) {

@@ -23,9 +23,8 @@ struct client_scan {
     struct reference_filter filter;
     struct buf *out;
     int64_t now_ms;
-    bool lifetimes; /* the cluster supports ROLLOUT_HAS_LIFETIME */
-    bool undone;    /* the rollout was rolled back, and ROLLOUT_DELIVERED marks who still runs it */
-    bool polls;     /* the table of polling clients is being visited */
+    bool undone; /* the rollout was rolled back, and ROLLOUT_DELIVERED marks who still runs it */
+    bool polls;  /* the table of polling clients is being visited */
     /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;
     bool concerned, speaks, behind, of_flags;
@@ -264,7 +263,7 @@ static void identify_process(struct client_scan *x, const struct delivery_row *r
     if (c->flags & ROLLOUT_IS_GONE && x->now_ms > row->since_ms)
         c->gone_ms = x->now_ms - row->since_ms;
     c->flags |= row->done ? ROLLOUT_SUCCEEDED : 0U;
-    if (c->flags & ROLLOUT_IS_GONE && x->lifetimes && row->since_ms >= row->began_ms) {
+    if (c->flags & ROLLOUT_IS_GONE && row->since_ms >= row->began_ms) {
         c->flags |= ROLLOUT_HAS_LIFETIME;
         c->lifetime_ms = row->since_ms - row->began_ms;
     }
@@ -441,7 +440,6 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
         .node = n, .kv = n->machine.kv, .region = regions_local_name(n->machine.regions), .out = out
     };
     x.now_ms = loop_wall_ms(n->loop);
-    x.lifetimes = machine_supports(&n->machine, FEATURE_0_5);
     /* The scan covers two tables of clients: first the subscribers, then the polling clients. The
      * cursor's first byte says which table it is in. */
     x.polls = cursor->len && cursor->data[0];

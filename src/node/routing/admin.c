@@ -53,7 +53,7 @@ static void reject_outdated(struct call *call, struct span region)
                               : "the server's option --region-failover-seconds";
     call_refuse_http(call, ERR_PRECONDITION,
                      arena_format(&call->arena,
-                                  "%.*s is below cluster version 32. Until it is upgraded, use: %s",
+                                  "%.*s is below cluster version 33. Until it is upgraded, use: %s",
                                   SPAN_ARG(region), instead));
 }
 
@@ -376,7 +376,7 @@ static void dispatch(struct call *call)
     else if (here && (replica_is_leader(n) || !replica_leader_id(n)))
         run_here(call);
     /* The request is forwarded as it came, and release 0.4 would share with all regions. */
-    else if (keeps_list && !kv_get(n->machine.kv, keys_prefix(KEYS_MIGRATED), 0))
+    else if (keeps_list && !kv_get(n->machine.kv, machine_marker(FEATURE_0_5), 0))
         call_refuse_http(call, ERR_LEVEL,
                          "until all regions are upgraded, name the prefix's regions");
     else

@@ -78,8 +78,6 @@ static struct audit_found read_answer(const struct routing_call_state *x, struct
     }
     if (x->answer->status == 200)
         out = read_page(page, region, arena);
-    else if (span_starts(jsonr_get_text(page, "detail"), SPAN("unknown query parameter")))
-        missing->error = SPAN("it runs an earlier release, so ask its members directly");
     else
         missing->error = arena_copy(arena, jsonr_get_text(page, "detail"));
     json_decref(page);

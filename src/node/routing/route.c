@@ -432,8 +432,7 @@ static bool refuse_mixed_rest(const struct routing_call_state *x)
 static bool route_without_regions(struct call *call)
 {
     struct routing_call_state *x = call->regional;
-    if (!x || !x->id_key.len || !machine_supports(&call->node->machine, FEATURE_0_5) ||
-        !rest_request_modifies_state(call->rest, &call->http))
+    if (!x || !x->id_key.len || !rest_request_modifies_state(call->rest, &call->http))
         return false;
     assign_request_id(x, &call->http);
     return reject_repetition(x);

@@ -372,7 +372,7 @@ void routing_handle_balancer_check(struct call *call);
 void region_conflicts_handle_rest(struct call *call);
 void region_failover_handle_rest(struct call *call);
 void region_recover_handle_rest(struct call *call);
-/* Refuses a failover or recovery, and returns true, if the region is below cluster version 32. The
+/* Refuses a failover or recovery, and returns true, if the region is below cluster version 33. The
  * version is read from the last step's response, which is that region's status. */
 bool routing_reject_if_outdated(struct routing_call_state *x, struct span region);
 /* Asks the other regions that are up for their cluster version. Refuses the call if one is below

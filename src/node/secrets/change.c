@@ -293,9 +293,7 @@ static void prepare(struct call_request *request)
         call_answer_http(call, &a);
         return;
     }
-    enum err e = !machine_supports(&n->machine, FEATURE_0_5) ? ERR_LEVEL
-                 : !seal_is_unsealed(n)                      ? ERR_SEALED
-                                                             : audit_permits_secrets(n);
+    enum err e = !seal_is_unsealed(n) ? ERR_SEALED : audit_permits_secrets(n);
     for (size_t i = 0; c->secrets && i < c->secrets->n_namespaces && e == ERR_OK; i++)
         if (creates_key(call, c->secrets->first_keys[i], &e))
             return;

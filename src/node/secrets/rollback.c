@@ -151,8 +151,6 @@ enum err secrets_find_rollback_version(struct node *n, const struct secret_ask *
 {
     *out = a->restores ? secret_find(s, a->restores) : s->n > 1 ? &s->versions[s->n - 2] : NULL;
     *why = NULL;
-    if (!machine_supports(&n->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     if (!*out) {
         *why = arena_format(&n->turn, "secret %.*s has no %s; see confman secret versions",
                             SPAN_ARG(a->path), a->restores ? "such version" : "previous version");

@@ -147,7 +147,7 @@ static enum err change(struct settings_call *c)
     const struct jdoc *changes = call->rest->settings->changes;
     struct txn t = { .arena = &call->arena };
     const char *unchecked = NULL;
-    enum err e = machine_supports(&n->machine, FEATURE_0_5) ? ERR_OK : ERR_LEVEL;
+    enum err e = ERR_OK;
     c->n_changed = 0;
     for (size_t i = 0; i < changes->n && e == ERR_OK; i++)
         e = plan_change(c, &changes->items[i], &t);

@@ -35,8 +35,7 @@ static void ask(struct settings_survey *s, struct surveyed_member *m)
         f.settings_ask.changes = jdoc_serialize(s->changes, &n->turn);
     m->awaited = peers_send(n, m->id, &f);
     if (!m->awaited)
-        m->error =
-            peers_connected(n, m->id) ? "it runs an earlier release" : "it cannot be reached";
+        m->error = "it cannot be reached";
 }
 
 /* Asks the members that are behind again, and ends the survey if there is nobody to wait for. */

@@ -177,7 +177,6 @@ static void run(struct call_request *request)
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     struct delivery_query *q = call->rest->deliveries;
     q->with_users = true;
-    q->with_waves = machine_supports(&n->machine, FEATURE_0_5);
     buf_open(&own, &n->alloc);
     write_own_page(n, *q, &own);
     for (size_t i = 0; i < replica_members(n)->n; i++) {

@@ -316,8 +316,6 @@ static void complete_name(struct lock_call *c)
 static enum err describe(struct call_request *request)
 {
     struct lock_call *c = request->context;
-    if (!machine_supports(&request->call->node->machine, FEATURE_0_5))
-        return ERR_LEVEL;
     if (c->queue.len)
         return ERR_OK;
     complete_name(c);

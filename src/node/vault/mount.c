@@ -576,8 +576,6 @@ static bool enable(struct vault_work *w, const char *path)
     if (!apply_tuning(w, record, tuning))
         return false;
     from_record(w, path, record, &m);
-    if (m.engine == VAULT_ENGINE_PKI && !machine_supports(&w->node->machine, FEATURE_0_5))
-        return vault_check_err(w, ERR_LEVEL);
     if (!w->by_policy && !is_kv(&m))
         return vault_check_err(w, ERR_PERMISSION_DENIED);
     /* Delete any credentials left under this storage name, so that the new auth method does not
@@ -821,8 +819,6 @@ bool vault_handle_remount_request(struct vault_work *w)
         !(path_is_free(w, to, VAULT_ENGINE_NONE) && vault_revoke_leases_of_mount(w, &m)))
         return false;
     /* As in Vault, the tokens of an auth method end, and its accessor stays. */
-    if (mount_is_auth_path(from) && !machine_supports(&w->node->machine, FEATURE_0_5))
-        return vault_check_err(w, ERR_LEVEL);
     if (mount_is_auth_path(from))
         revoke_tokens(w, &m);
     json_t *record = record_of(w, &m);

@@ -423,7 +423,7 @@ static void begin(const struct story *s)
     for (int i = 0; i < MEMBERS; i++)
         revive(&hosts[i], 0);
     observer_begin(0);
-    UNTIL(leader() && machine_supports(&leader()->node->machine, FEATURE_0_5));
+    UNTIL(leader() && machine_supports(&leader()->node->machine, FEATURE_NEWEST));
     ask("POST /v1/txn", NULL, CHANGES("old"));
     observer_begin(number_at(request.answer, "revision"));
     programs_begin(observed.revision, s->reaction);

@@ -14,7 +14,7 @@ void directory_open(struct directory *d, struct alloc *alloc)
     d->record.changes = (struct change_set){ .world = d->world, .now_ms = d->now_ms };
     d->record.checked_ms = d->now_ms;
     d->record.forced = d->consent.forced;
-    d->record.is_stamped = d->world->machine && machine_supports(d->world->machine, FEATURE_0_5);
+    d->record.is_stamped = true;
 }
 
 void directory_close(struct directory *d)

@@ -108,8 +108,6 @@ static void plan_project(struct directory *d, const struct managed_object *x)
     claim_services(d, x, &p);
     if (!m)
         return;
-    if ((p.git_review.n || p.any_emergency) && !machine_supports(m, FEATURE_0_5))
-        directory_fail(d, ERR_LEVEL, x, "%s", err_native_text(ERR_LEVEL));
     enum err e = x->node ? project_plan_put(d->kv, m->auth, &p, &d->scratch, &plan)
                          : sharing_plan_deletion(d->world, d->kv, x->name, &d->scratch, &plan);
     const char *loss = x->node ? project_describe_loss(d->kv, &p, &d->scratch) : NULL;

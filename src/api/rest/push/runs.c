@@ -86,7 +86,7 @@ static bool load_moment(struct comparison *c, const struct delivery_entry *clien
     struct runs *r = c->runs;
     m->compacted = revision && revision < kv_compact_revision(r->kv);
     const struct rollout_set *set = rollouts_at(r, revision, m->compacted);
-    if (!set || (set->n && !r->query->with_waves))
+    if (!set)
         return false;
     m->view = rollout_make_client_view(set, r->kv, revision, client->waves);
     m->n_levels = environment_load_ancestry(r->kv, c->subscription->environment,

@@ -249,33 +249,6 @@ static void print_finalized(const json_t *answer)
            jsonr_get_integer(answer, "level"));
 }
 
-/* A member of release 0.4 lacks the route, so it cannot name itself as the obstacle. */
-static int run_finalize(const struct options *o, struct arena *arena)
-{
-    const char *names = "";
-    const json_t *m;
-    struct buf path;
-    size_t i;
-    cli_suppress_http_errors_containing("no such path");
-    int status = request_run(o, arena);
-    if (!cli_suppress_http_errors_containing(NULL))
-        return status;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/cluster");
-    json_t *cluster = door_try(o, "GET", &path, SPAN_NONE);
-    json_array_foreach(json_object_get(cluster, "members"), i, m)
-    {
-        if (jsonr_get_bool(m, "self") || jsonr_get_integer(m, "version") == VERSION_OF_0_4)
-            names = arena_format(arena, "%s%s%s", names, *names ? ", " : "",
-                                 jsonr_get_string(m, "name"));
-    }
-    json_decref(cluster);
-    buf_close(&path);
-    return cli_error(EXIT_REFUSED,
-                     "cluster finalize: not upgraded: %s; upgrade every member, or remove it",
-                     *names ? names : "the member that has answered");
-}
-
 static const struct cli_verb cluster_verbs[] = {
     { "restart -- COMMAND...", VERB_WRITES, cluster_run_restart,
       .text = "run COMMAND for one member at a time, the leader last, while all are healthy. It "
@@ -283,7 +256,7 @@ static const struct cli_verb cluster_verbs[] = {
               "way back stays open",
       .options = { &opt_skip, &opt_restart_wait, &opt_allow_downtime, &opt_no_way_back,
                    &opt_restart_dry_run } },
-    { "finalize", VERB_WRITES, run_finalize, .method = "POST", .path = "/v1/cluster/finalize",
+    { "finalize", VERB_WRITES, request_run, .method = "POST", .path = "/v1/cluster/finalize",
       .print = print_finalized, .patient = true,
       .text = "end an upgrade: raise the cluster version, which turns on the new features",
       .would = "raise the cluster version",

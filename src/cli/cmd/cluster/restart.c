@@ -146,27 +146,6 @@ static bool is_new_process(struct restart *r, struct restart_member *m)
             fail(r, "still runs the same process, so the command has not restarted it", m));
 }
 
-/* Only a leader of release 0.4 continues that release's batches. */
-static bool has_finished_batches(struct restart *r, struct restart_member *m)
-{
-    struct options there = options_at(r, m);
-    struct buf path;
-    const json_t *batch;
-    size_t i;
-    buf_open(&path, &cli_heap);
-    buf_text(&path, "/v1/batches");
-    json_t *list = door_try(&there, "GET", &path, SPAN_NONE);
-    bool finished = list || fail(r, "does not list its batches; see confman batch list", m);
-    json_array_foreach(json_object_get(list, "items"), i, batch)
-    {
-        if (span_is(jsonr_get_text(batch, "state"), "running"))
-            finished = fail(r, "is still writing a batch; see confman batch list", m);
-    }
-    json_decref(list);
-    buf_close(&path);
-    return finished;
-}
-
 /* ---- the operator's command ---- */
 
 /* Returns the value of the placeholder at the start of `text`, or NULL if there is none. */
@@ -260,8 +239,6 @@ static bool hand_over(struct restart *r, struct restart_member *leader)
 {
     const struct restart_member *to = NULL;
     struct buf request;
-    if (leader->version <= VERSION_OF_0_4 && !r->dry_run && !await(r, leader, has_finished_batches))
-        return false;
     FOR_MEMBERS(m, r) to = m != leader && m->votes ? m : to;
     if (!to)
         return true;
@@ -381,6 +358,21 @@ static int mark_skipped(struct restart *r)
     return EXIT_DONE;
 }
 
+/* Nobody knows which release the restart brings. This one would not be ready below its floor. */
+static int check_floor(const struct restart *r)
+{
+    if (r->cluster.version >= CONFMAN_FLOOR)
+        return EXIT_DONE;
+    cli_error(EXIT_REFUSED,
+              "cluster restart: the cluster version is %u, and this release needs %d for a rolling "
+              "upgrade. Nothing was restarted.",
+              r->cluster.version, CONFMAN_FLOOR);
+    cli_print_error_detail("If all members run 0.5, first run: confman cluster finalize");
+    cli_print_error_detail("From an earlier release, upgrade to 0.5 with its command line first; "
+                           "or stop all members, install this release, and start them.");
+    return EXIT_REFUSED;
+}
+
 /* Refuses, before the first restart, what would stop a later one or stop the cluster. */
 static int check_plan(const struct restart *r)
 {
@@ -435,6 +427,8 @@ int cluster_run_restart(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE,
                          "cluster restart: there is no JSON output; use the exit status");
     int status = restart_find_members(&r.cluster, arena);
+    if (status == EXIT_DONE)
+        status = check_floor(&r);
     if (status == EXIT_DONE)
         status = mark_skipped(&r);
     if (status != EXIT_DONE)

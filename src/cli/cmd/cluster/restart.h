@@ -3,8 +3,6 @@
 #include "cli/options.h"
 #include "io/tcp/tcp.h"
 
-enum { VERSION_OF_0_4 = 32 }; /* That release does not report the highest version it supports. */
-
 struct restart_member {
     const char *id, *name;
     const char *client; /* the address that it advertises */

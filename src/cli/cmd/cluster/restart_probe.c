@@ -1,7 +1,7 @@
 /* Finds the members for a rolling restart, and checks their health.
  *
- * The checks read only pages that need no login, because members of release 0.4 forget logins when
- * they restart. */
+ * The checks read only pages that need no login, because a member can forget logins when it
+ * restarts. */
 #include <stdlib.h>
 #include <string.h>
 #include "base/format.h"
@@ -87,6 +87,7 @@ int restart_find_members(struct restart_cluster *c, struct arena *arena)
     int status = door_read(c->o, "GET", &path, SPAN_NONE, &cluster);
     buf_close(&path);
     const json_t *members = json_object_get(cluster, "members");
+    c->version = (unsigned)jsonr_get_integer(cluster, "level");
     c->n = json_array_size(members);
     c->members = ARENA_ARRAY(arena, struct restart_member, c->n);
     for (size_t i = 0; i < c->n; i++) {
@@ -137,7 +138,7 @@ static bool read_member(struct restart_cluster *c, struct restart_member *m, str
         return fail(c, "%s has stopped answering at %s", m->name, m->endpoint);
     snprintf(m->started, sizeof(m->started), "%.*s", (int)strcspn(started, "\n"), started);
     snprintf(m->release, sizeof(m->release), "%.*s", (int)strcspn(release, "\""), release);
-    m->version = *highest ? (unsigned)strtoul(highest, NULL, 10) : VERSION_OF_0_4;
+    m->version = (unsigned)strtoul(highest, NULL, 10);
     m->sealed = strstr(out->ready, "\nsecrets: sealed") != NULL;
     return true;
 }

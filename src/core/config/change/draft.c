@@ -11,9 +11,6 @@
 #include "core/config/restore/emergency.h"
 #include "core/config/restore/secret_draft.h"
 
-#define OLD_LIMITS_MESSAGE                                                                         \
-    "until `confman cluster finalize`, a draft can have 10,000 changes, of 4 MiB in total"
-
 /* ---- keys ---- */
 
 struct span draft_key(struct arena *arena, int64_t id, const char *below)
@@ -232,7 +229,6 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
 {
     struct jdoc_fault fault;
     struct jdoc *stored;
-    bool is_upgraded = draft_has_release_0_5(c);
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -262,7 +258,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     if (b.len > DRAFT_RECORD_BYTES_MAX ||
-        (is_upgraded ? jdoc_read_large : jdoc_read)(buf_all(&b), arena, &stored, &fault) != ERR_OK)
+        jdoc_read_large(buf_all(&b), arena, &stored, &fault) != ERR_OK)
         change_set_add_error(c, ERR_CHANGES, SPAN_NONE, "it is too large for one draft: split it");
     add_put(c, draft_key(arena, id, ""), &b, arena);
 }
@@ -360,20 +356,6 @@ struct change_set *draft_copy_changed_items(const struct change_set *c, const st
     return copy;
 }
 
-/* Members of release 0.4 cannot read a larger draft. */
-static bool exceeds_old_limits(const struct change_set *c)
-{
-    size_t bytes = 0;
-    for (const struct change *x = c->items; x < c->items + c->n; x++)
-        bytes += x->key.len + x->value.len;
-    return c->n > 10000 || (c->n > TXN_CHANGES_MAX && bytes > 4 << 20);
-}
-
-bool draft_has_release_0_5(const struct change_set *c)
-{
-    return !c->world->machine || machine_supports(c->world->machine, FEATURE_0_5);
-}
-
 static enum err plan_listed_changes(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     (void)kv;
@@ -391,10 +373,6 @@ static bool validate_proposal(struct change_set *c, const struct kv *kv, struct 
     struct kv_txn guards;
     consent.as_draft = true;
     bool large = !tried->n_faults && change_set_exceeds_one_txn(tried);
-    if (!draft_has_release_0_5(c) && exceeds_old_limits(c)) {
-        change_outcome_set_error(out, ERR_LEVEL, OLD_LIMITS_MESSAGE);
-        return false;
-    }
     if (large && !c->draft->validated) {
         c->plan = plan_listed_changes;
         c->is_planned = true;

@@ -26,7 +26,6 @@ static inline void draft_add_error_if_failed(struct change_set *c, enum err e)
 
 /* ---- draft.c ---- */
 
-bool draft_has_release_0_5(const struct change_set *c);
 /* Returns "<version>@<time>", which identifies a version in every region, even after it is
  * rewritten for replication. */
 struct span draft_version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX]);

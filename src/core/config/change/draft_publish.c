@@ -135,10 +135,10 @@ static void require_turn(struct change_set *c, const struct draft *d, const stru
                          earlier));
 }
 
-/* This time makes the draft a predecessor. Release 0.4 does not know the states that follow. */
-static int64_t scheduled_ms(const struct change_set *c, const struct draft *d)
+/* This time makes the draft a predecessor. */
+static int64_t scheduled_ms(const struct draft *d)
 {
-    return d->state == DRAFT_SCHEDULED && draft_has_release_0_5(c) ? d->at_ms : 0;
+    return d->state == DRAFT_SCHEDULED ? d->at_ms : 0;
 }
 
 static bool changes_nothing(const struct change_set *c, const struct kv *kv)
@@ -158,7 +158,7 @@ void draft_publish(struct change_set *c, struct draft *d, const struct kv *kv, s
                         "it would change nothing now: schedule it after the draft that it undoes");
     change_set_drop_noops(c, kv, arena);
     draft_require_unchanged(c, d, arena);
-    draft_put_state(c, d, DRAFT_PUBLISHED, scheduled_ms(c, d), SPAN_NONE, arena);
+    draft_put_state(c, d, DRAFT_PUBLISHED, scheduled_ms(d), SPAN_NONE, arena);
 }
 
 static void require_one_txn(struct change_set *c, const struct kv *kv, struct arena *arena)
@@ -179,7 +179,7 @@ void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *
     require_turn(c, d, kv, arena);
     require_one_txn(c, kv, arena);
     draft_require_unchanged(c, d, arena);
-    draft_put_state(c, d, DRAFT_ROLLING, scheduled_ms(c, d),
+    draft_put_state(c, d, DRAFT_ROLLING, scheduled_ms(d),
                     arena_format_span(arena, "rollout %lld", (long long)rollout), arena);
 }
 
@@ -255,9 +255,6 @@ static void check_schedulable(struct change_set *c, const struct draft *d, bool 
 static void check_rollout(struct change_set *c, bool follows, const struct kv *kv,
                           struct arena *arena)
 {
-    if (!draft_has_release_0_5(c))
-        draft_add_error(c, ERR_LEVEL,
-                        "a rollout can be scheduled after `confman cluster finalize`");
     if (c->consent->now)
         draft_add_error(c, ERR_BAD_REQUEST, "now=true skips a rollout, so it excludes /rollout");
     require_one_txn(c, kv, arena);
@@ -274,11 +271,6 @@ static void check_neighbors(struct change_set *c, const struct draft *d,
 {
     if (others->refusal)
         draft_add_error(c, ERR_DRAFT_STATE, others->refusal);
-    else if (others->n_earlier + others->n_later && !draft_has_release_0_5(c))
-        draft_add_error(
-            c, ERR_LEVEL,
-            "another draft is scheduled to change the same key, which is possible after "
-            "`confman cluster finalize`");
     else if (d->restores && !others->n_earlier && changes_nothing(c, kv))
         draft_add_error(c, ERR_DRAFT_STATE,
                         "it would change nothing at that time: schedule it after the draft that it "
@@ -291,12 +283,6 @@ void draft_schedule(struct change_set *c, struct draft *d, const struct kv *kv, 
     check_publishable(c, d, kv, arena);
     if (c->draft->at_ms <= c->now_ms)
         change_set_add_error(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
-    if (!draft_has_release_0_5(c) &&
-        change_set_exceeds_one_txn(draft_copy_changed_items(c, kv, arena)))
-        draft_add_error(
-            c, ERR_LEVEL,
-            "a draft of more than 120 changes, or 60 with a change_log, can be scheduled "
-            "after `confman cluster finalize`");
     if (!c->n_faults) {
         struct draft_neighbors others = draft_find_neighbors(c, d, c->draft->at_ms, kv, arena);
         const char *harm = draft_explain_harm_of_move(c, d, c->draft->at_ms, kv, arena);

@@ -327,7 +327,7 @@ bool draft_mark_restorations(struct change_set *c, int64_t own, const struct kv 
     size_t i = 0;
     while (i < c->n && !c->n_faults && !change_is_applied(&c->items[i], kv))
         i++;
-    if (i == c->n || c->n_faults || !draft_has_release_0_5(c) || !has_schedule(kv))
+    if (i == c->n || c->n_faults || !has_schedule(kv))
         return false;
     struct walk w = walk_beside(c, own, 0, kv, arena);
     w.visit = note_restoration;

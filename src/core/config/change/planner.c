@@ -96,11 +96,6 @@ static void fail(struct change_planner *p, enum err e, const char *detail)
     p->detail = detail;
 }
 
-static bool has_large_command(const struct change_set *c)
-{
-    return machine_supports(c->world->machine, FEATURE_0_5);
-}
-
 /* True if the changes themselves will be written, and not a draft or a rollout that lists them. */
 static bool is_written(const struct change_set *c)
 {
@@ -440,10 +435,6 @@ static void merge(struct change_planner *p)
     /* A small set is validated like any other, and a draft or rollout when it is made. */
     bool validates = !c->as && !c->only_lists && change_set_exceeds_one_txn(&all);
     arena_close(&arena);
-    if (validates && is_written(c) && !c->in_parts && !has_large_command(c))
-        fail(p, ERR_LEVEL,
-             "more than 120 changes, 60 with a change_log, or 20 schemas can be one revision only "
-             "after `confman cluster finalize`; until then, use parts=true");
     if (validates && !w->groups.n)
         add_groups(p);
     if (w->groups.n)
@@ -667,7 +658,7 @@ static void prepare_parts(struct change_planner *p, struct arena *arena)
     struct request all = { .type = REQUEST_TXN, .txn = p->txn };
     bool is_over = c->n > CHANGES_MAX || p->w.bytes > CHANGE_BYTES_MAX;
     c->in_parts |= is_over;
-    if (!c->in_parts || c->earlier.changed || (c->basis && !is_over))
+    if (!is_over || c->earlier.changed)
         return;
     enum err e = machine_would(c->world->machine, &all, arena);
     if (e != ERR_OK)
@@ -698,7 +689,7 @@ bool change_planner_take_result(struct change_planner *p, const struct kv *kv, s
         x->before = kv_get(kv, x->key, 0);
     c->is_validated = w->groups.n > 0 && change_set_exceeds_one_txn(c);
     c->basis = NULL;
-    if (!p->has_failed && has_large_command(c)) {
+    if (!p->has_failed) {
         CHECK(w->history.revision == kv_revision(kv) + 1);
         struct request_basis *basis = ARENA_NEW(arena, struct request_basis);
         *basis = read_index_basis(&w->reads, kv_revision(kv), arena);

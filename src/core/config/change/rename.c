@@ -327,8 +327,6 @@ enum err change_set_plan_rename(struct change_set *c, const struct kv *kv, struc
 {
     struct renamer r = { c, kv, arena, .from = c->rename->from, .to = c->rename->to };
     bool exists = false;
-    if (!draft_has_release_0_5(c))
-        return ERR_LEVEL;
     r.environments = list_environments(c, r.from, kv, arena);
     for (size_t i = 0; i < r.environments.n && !c->n_faults; i++)
         exists |= survey_environment(&r, r.environments.items[i]);

@@ -92,7 +92,7 @@ void legacy_list_environments(const struct machine *m, struct arena *arena, stru
 
 bool legacy_awaits_migration(const struct machine *m, struct span name, struct arena *arena)
 {
-    if (!m || machine_supports(m, FEATURE_MIGRATED))
+    if (!m || machine_has_migrated(m, FEATURE_0_5))
         return false;
     const struct kv_version *list = kv_get(m->kv, keys_prefix(KEYS_LEGACY_ENVIRONMENTS), 0);
     if (list || !m->legacy_revision)

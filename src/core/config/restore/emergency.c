@@ -52,8 +52,6 @@ enum err emergency_check(const struct change_set *c, const struct kv *kv, struct
         is_of_one = span_equal(project_of_key(x->key), p.name);
         bytes += change_size_bytes(c, x);
     }
-    if (!draft_has_release_0_5(c))
-        return refuse(why, ERR_LEVEL, NULL);
     if (!is_of_one)
         return refuse(why, ERR_EMERGENCY,
                       "an emergency covers only the configs, flags, segments and schemas of one "

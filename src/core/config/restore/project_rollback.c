@@ -117,9 +117,7 @@ static void begin(struct window *w)
     struct change_set *c = w->c;
     const struct project_rollback *r = c->project;
     size_t left_out = r->n_backup;
-    if (!machine_supports(c->world->machine, FEATURE_0_5))
-        refuse(w, ERR_LEVEL, err_native_text(ERR_LEVEL));
-    else if (!c->scopes)
+    if (!c->scopes)
         find_scopes(w);
     for (size_t i = 1; i <= c->n_scopes + r->secrets; i++) {
         struct span prefix = prefix_of_section(w, i);

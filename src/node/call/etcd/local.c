@@ -145,7 +145,7 @@ static void members_of(const struct call *call, struct reply *reply)
     reply->members.commit_index = replica_commit_index(n);
     reply->members.applied_index = n->machine.applied_index;
     reply->members.level = n->machine.level;
-    reply->members.migrated = machine_supports(&n->machine, FEATURE_MIGRATED);
+    reply->members.migrated = machine_has_migrated(&n->machine, FEATURE_NEWEST);
 }
 
 static void send_snapshot(struct call_request *request)

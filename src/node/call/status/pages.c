@@ -41,8 +41,9 @@ static const char *why_not_ready(const struct node *n)
            : n->machine.applied_index < replica_last_index_at_startup(n)
                ? "the log is still being applied"
            : cluster_lacks_required_auth(n) && !empty ? "authentication is not enabled yet"
-           : !machine_supports(&n->machine, FEATURE_0_4) && !empty
-               ? "the leader has not raised the cluster version to 32 yet"
+           : !machine_supports(&n->machine, FEATURE_FLOOR) && !empty
+               ? "the cluster version is below 33; if it stays so, run confman cluster finalize "
+                 "at a member of release 0.5"
            : !cluster_can_serve_reads(n)        ? "it has not received any data yet"
            : why_behind(n)                      ? why_behind(n)
            : n->state.catalog_awaits_members    ? "it is looking up the members' addresses"

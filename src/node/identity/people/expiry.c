@@ -23,7 +23,7 @@ static int64_t ttl_ms(const struct node *n)
 static int64_t counted_from_ms(const struct node *n)
 {
     const struct machine *m = &n->machine;
-    const struct kv_version *upgrade = kv_get(m->kv, keys_prefix(KEYS_MIGRATED), 0);
+    const struct kv_version *upgrade = kv_get(m->kv, machine_marker(FEATURE_0_5), 0);
     if (n->params.oidc_role_ttl >= 0 || (machine_began_with(m, FEATURE_0_4) && !m->has_joined))
         return 0;
     return upgrade ? kv_updated_ms(upgrade) : loop_wall_ms(n->loop);

@@ -65,7 +65,6 @@ void stored_logins_add(struct call *call, struct span letters, struct span user)
     uint8_t hash[TOKEN_HASH];
     struct buf b;
     if (login_lifetime_ms(call) <= login_token_ttl_ms(n) ||
-        !machine_supports(&n->machine, FEATURE_0_5) ||
         kv_count(kv, prefix, keys_prefix_end(KEYS_LOGIN)) >= LOGINS_STORED_MAX ||
         kv_count_by_author(kv, prefix, author, LOGINS_OF_USER_MAX) >= LOGINS_OF_USER_MAX)
         return;

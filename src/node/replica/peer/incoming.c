@@ -17,8 +17,8 @@ void peer_in_free(struct peer_in *i)
 static const char *version_advice(const struct peers_options *o, const struct peer_hello *h)
 {
     if (!replica_supports_version(h->version_max))
-        return "the caller runs a release before 0.4, which is too old for a rolling upgrade: stop "
-               "all members, install the new release, and start them; or upgrade all to 0.4 first";
+        return "the caller runs a release before 0.5, which is too old for a rolling upgrade: stop "
+               "all members, install the new release, and start them; or upgrade all to 0.5 first";
     return h->version_max < o->version_min ? "the caller is too old for this cluster: upgrade it"
                                            : "the called one is too old: upgrade it";
 }

@@ -437,8 +437,6 @@ bool peers_send(struct node *n, uint64_t to, const struct peer_frame *f)
     struct peer_out *o =
         n->state.replica->peers ? peer_out_find(n->state.replica->peers, to) : NULL;
     bool up = is_up(o);
-    if (up && o->link.reader.version < peer_since(f->type))
-        return false;
     bool full = up && link_queued_bytes(&o->link) > PEER_QUEUE_BYTES_MAX;
     if (full) {
         n->metrics.peer_queue_full++;
