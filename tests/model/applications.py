@@ -6,14 +6,13 @@ import sys
 import threading
 
 from lib.node import ROOT, confman_bin
-from model.state import REFUSED_SIZE, as_text, same
+from model.state import REFUSED_SIZE, as_text, same, variable_of
 
 sys.path.insert(0, os.path.join(ROOT, "sdk/python/src"))
 import confman
 
-VARIABLES = ("SIZE", "MODE", "URL", "CACHE_ON", "CACHE_TTL")
 # One write prints all variables, so a restart cannot leave half of them.
-PRINT = 'echo "%s|"$(env | grep ^BULK_)' % "|".join("$" + name for name in VARIABLES)
+PRINT = """printf '%s\\n' "$(env | grep -E '^(BULK|CACHE|MODE|ODD|SIZE|URL)' | tr '\\n' '|')\""""
 
 
 def flatten(document, prefix=""):
@@ -72,15 +71,13 @@ class RunApplication:
 
     def read(self):
         for line in self.process.stdout:
-            *values, bulk = line.split("|")
-            found = {name: value for name, value in zip(VARIABLES, values) if value}
-            found.update(word.split("=") for word in bulk.split())
+            found = dict(entry.split("=", 1) for entry in line.split("|")[:-1])
             self.first = found if self.first is None else self.first
             self.seen.append(found)
 
     @staticmethod
     def form_of(view):
-        return {name.upper().replace("/", "_"): as_text(value) for name, value in view.items()}
+        return {variable_of(name): as_text(value) for name, value in view.items()}
 
     def stop(self):
         with self.process:

@@ -3,23 +3,26 @@
 It restates the manual, and knows nothing of the server or its APIs. The projects shop and shop-eu
 review prod and leave dev open. The names that begin with misc belong to no project.
 """
-import copy
+import functools
 import itertools
 import json
 import re
 from typing import Any, NamedTuple
 
+from model.excuses import Excuse
+
 PROJECTS = ("shop", "shop-eu")
+AREAS = (*PROJECTS, "misc")
 PROJECT_ENVIRONMENTS = ("default", "dev", "prod")
 UNKNOWN = "prdo"        # an environment that does not exist
-REFERENCE = re.compile(r"\$\{(?:(\w+):)?([^}#]+)(?:#(\w+))?\}")
+REFERENCE = re.compile(r"\$\{(?:(\w*):)?([^}#]+)(?:#(\w+))?\}")
 REFUSED_SIZE = 13       # A picky application refuses this value of `size`.
 
-ALL = "read propose approve publish write steer"
+ALL = "read propose approve publish write"
 # What a project's role allows on configs and flags: in dev, and in the reviewed environments.
 ROLES = dict(viewer=("read", "read"), auditor=("read", "read"),
              developer=(ALL, "read propose"), approver=(ALL, ALL),
-             owner=(ALL, ALL), ci=("read propose publish write steer", "read propose publish"))
+             owner=(ALL, ALL), ci=("read propose publish write", "read propose publish"))
 SCHEMAS = {     # Each has its JSON Schema, and the same test in Python.
     "small": (dict(type="integer", maximum=50), lambda v: type(v) is int and v <= 50),
     "short": (dict(maxLength=8), lambda v: type(v) is not str or len(v) <= 8),
@@ -27,7 +30,23 @@ SCHEMAS = {     # Each has its JSON Schema, and the same test in Python.
 
 
 class Skip(Exception):
-    """The step does not apply to this state, or the model leaves it out."""
+    """The step is left out. Only State.skip() raises it, with an Excuse."""
+
+
+class Absent(Exception):
+    """There is no request to send, because no step has made the draft, certificate, directory or
+    change that it would name. Only existing() raises it."""
+
+
+class Unwanted(Exception):
+    """A candidate has more refusals than the generator wants, so the rest need not be judged."""
+
+
+def existing(made, name):
+    try:
+        return made[name]
+    except LookupError:
+        raise Absent(name) from None
 
 
 class Broken(Exception):
@@ -40,6 +59,15 @@ class Flag(NamedTuple):
     off: bool = False       # by its switch
     public: bool = False
     declared_off: bool = False
+    # With these two, flags are equal here exactly if their definitions are.
+    note: str = ""          # the description, which names the step that wrote it
+    has_enabled: bool = False   # whether the definition has a field `enabled` besides its switch
+
+    def rules(self):
+        return self.percentage, self.users, self.public
+
+    def switched(self, on):
+        return self._replace(off=not on, declared_off=False)
 
     def is_off(self):
         return self.off or self.declared_off
@@ -64,10 +92,10 @@ class Draft(NamedTuple):
     writes: dict
     history: dict           # of the written keys, when it was proposed
     enables: bool
-    epoch: int
+    proposed: Any           # the State of that time
     approvals: frozenset = frozenset()      # (user, life)
     state: str = "open"
-    scheduler: str | None = None
+    scheduler: str | None = None    # until its time has come
     turn: int = 0           # orders the scheduled drafts by their times
     unreviewed: bool = False    # It records an emergency that no second person has reviewed.
 
@@ -76,8 +104,15 @@ class Rollout(NamedTuple):
     starter: str
     writes: dict
     draft: str | None
-    epoch: int
+    life: int               # of the starter
     reaches_all: bool = False   # or only the canaries
+
+
+class Change(NamedTuple):
+    """One revision that wrote configs or flags."""
+    keys: frozenset
+    values: dict            # all of them, before it
+    schemas: dict
 
 
 class Preview(NamedTuple):
@@ -111,9 +146,10 @@ APPS = (App("web-1", "sdk", "shop", "prod", "shop--prod", canary=True, picky=Tru
         App("tool", "sdk", "misc", "prod", "tool", canary=True))
 
 
+@functools.cache
 def area_of(name):
     """Returns the project of a config or flag, or "misc"."""
-    return re.split("[/.]", name)[0]
+    return name.partition("/")[0].partition(".")[0]
 
 
 def is_flag(name):
@@ -139,6 +175,14 @@ def covers(rule, name):
     return name.startswith(rule) if is_prefix else name == rule
 
 
+def variable_of(name):
+    return re.sub(rb"[^A-Z0-9]", b"_", name.encode().upper()).decode()
+
+
+def reference_to(name, env=""):
+    return "${%s%s}" % (env + ":" if env or ":" in name else "", name)
+
+
 def own_secret(area, env):
     return f"{area}/{env}/db" if area in PROJECTS else "secret/misc/db"
 
@@ -150,10 +194,10 @@ class State:
         self.parents: dict = dict(default=None, dev="default", prod="default", qa="default")
         self.values: dict[tuple[str, str], Any] = {}    # by (environment, name)
         self.history: dict[tuple[str, str], tuple] = {}     # None stands for a deletion
-        self.past: tuple[dict, ...] = ()    # `values` before each change of them
+        self.past: tuple[Change, ...] = ()
         self.secrets: dict[str, tuple] = {}     # versions, by NAMESPACE/PATH
+        self.deleted: dict[tuple[str, int], dict] = {}  # versions that are not destroyed
         self.schemas: dict[str, str] = {}
-        self.schemas_since = 0  # the first entry of `past` that had today's schemas
         self.guards: dict[str, dict] = {}
         self.approvals = 1      # that the review of shop needs
         self.quotas: dict[str, dict] = {}
@@ -167,26 +211,48 @@ class State:
         self.directories: dict[str, Any] = {}
         self.ca_grants: dict[tuple, tuple] = {}     # names, by (project, environment)
         self.certificates: dict[str, Certificate] = {}
-        self.has_aborted = False    # whether a rollout was ever rolled back
-        self.epoch = 0          # counts the changes that may outdate a draft or rollout
+        self.aborted: frozenset = frozenset()   # the keys of rollouts that were rolled back
+        self.raw_notes: frozenset = frozenset()     # of the flags that etcd's API has written
+        self.clock = 0          # counts the accepted steps
         self.refusals: list[str] = []
-        self.doubts: list[str] = []
+        self.doubts: list[Excuse] = []
+        self.tolerated = 99     # refusals, before the step is Unwanted
+        self.unexcused: Excuse | None = None    # the known fault that a script is to show
+        self.denied: list[Excuse] = []  # each use of it; all copies share the list
 
     def copy(self):
-        other = copy.copy(self)
-        vars(other).update((k, dict(v)) for k, v in vars(self).items() if isinstance(v, dict))
-        other.refusals, other.doubts = [], []
+        other = object.__new__(State)
+        other.__dict__ = {k: v.copy() if type(v) is dict else v for k, v in vars(self).items()}
+        other.refusals, other.doubts, other.tolerated = [], [], 99
         return other
 
     def refuse(self, condition, why):
         """If the condition holds, the server must refuse the step."""
         if condition and why not in self.refusals:
             self.refusals.append(why)
+            if len(self.refusals) > self.tolerated:
+                raise Unwanted
 
-    def doubt(self, condition, why):
+    def doubt(self, condition, excuse):
         """If the condition holds, the server may refuse the step."""
-        if condition:
-            self.doubts.append(why)
+        if self.is_excused(condition, excuse):
+            self.doubts.append(excuse)
+
+    def skip(self, condition, excuse):
+        """If the condition holds, the server may accept the step with another result."""
+        if self.is_excused(condition, excuse):
+            raise Skip(excuse)
+
+    def is_excused(self, condition, excuse):
+        if Excuse(excuse) is self.unexcused and condition:
+            self.denied.append(excuse)
+        return condition and excuse is not self.unexcused
+
+    def adopt(self, trial, without=()):
+        """Takes over the reasons that were found in a copy."""
+        for why in trial.refusals:
+            self.refuse(why not in without, why)
+        self.doubts += trial.doubts
 
     # ---- values ----
 
@@ -206,7 +272,7 @@ class State:
         return sorted({name for e, name in self.values if e in chain})
 
     def write(self, writes):
-        self.past += (dict(self.values),)
+        self.past += (Change(frozenset(writes), dict(self.values), dict(self.schemas)),)
         for key, value in writes.items():
             self.history[key] = (*self.history.get(key, ()), value)
             self.values[key] = value
@@ -242,14 +308,26 @@ class State:
             return fields[field] if secrets else match[0]
         return REFERENCE.sub(replace, value) if isinstance(value, str) else value
 
-    def readings(self):
+    def related(self, writes):
+        """The written names, and those that references connect with them in any environment."""
+        values = (*self.values.items(), *writes.items(),
+                  *(self.rollout.writes.items() if self.rollout else ()))
+        links = [{name, target} for (_, name), value in values
+                 if type(value) is str and "${" in value
+                 for where, target, _ in REFERENCE.findall(value) if where != "secret"]
+        names = {name for _, name in writes}
+        while more := [link for link in links if link & names and link - names]:
+            names = names.union(*more)
+        return names
+
+    def readings(self, names):
         """Maps (environment, name) to the value that is read there, with references to secrets as
         written or None if it is broken, and to the keys that this value is made of."""
         found = {}
-        for env in self.parents:
-            for source in reversed(self.chain(env)):
-                found.update(((env, key[1]), (value, {key})) for key, value in self.values.items()
-                             if key[0] == source)
+        for key in itertools.product(self.parents, names):
+            source = self.source(*key)
+            if source:
+                found[key] = self.values[source, key[1]], {(source, key[1])}
         for key, (value, used) in found.items():
             if isinstance(value, str) and "${" in value:
                 try:
@@ -261,7 +339,8 @@ class State:
     def unloadable(self):
         """The (environment, name) of each config that an application could not load."""
         found = set()
-        referring = {name for (_, name), value in self.values.items() if "${" in str(value)}
+        referring = {name for (_, name), value in self.values.items()
+                     if type(value) is str and "${" in value}
         for env, name in itertools.product(self.parents, referring):
             area, used = area_of(name), set()
             has_app = area in PROJECTS and env in ("dev", "prod")
@@ -283,6 +362,8 @@ class State:
         return found + [dict(approvals=approvals)] * is_reviewed
 
     def approvals_for(self, env, name):
+        if not self.guards and env not in ("default", "prod"):
+            return 0
         return max((guard.get("approvals", 0) for guard in self.guards_of(env, name)), default=0)
 
     def awaiting_review(self):
@@ -343,14 +424,15 @@ class State:
 
     def end_rollout(self, done):
         rollout, self.rollout = self.rollout, None
-        self.has_aborted |= not done
+        self.aborted |= frozenset(() if done else rollout.writes)
         if rollout.draft:
             self.drafts[rollout.draft] = self.drafts[rollout.draft]._replace(
-                state="published" if done else "rejected")
+                state="published" if done else "rejected", scheduler=None)
 
     def is_in_rollout(self, app):
-        seen = self.with_rollout()
+        """Whether the application reads one of the rollout's keys, before it or afterwards."""
+        names = [name for name in self.related(self.rollout.writes) if area_of(name) == app.area]
         return self.reaches(app) and any(
-            area_of(name) == app.area and
-            env in (self.source(app.env, name), seen.source(app.env, name))
-            for env, name in self.rollout.writes)
+            env == app.env and not is_flag(name) and used & self.rollout.writes.keys()
+            for state in (self, self.with_rollout())
+            for (env, name), (_, used) in state.readings(names).items())

@@ -1,6 +1,7 @@
 """The table of operations, and the scripts that are made of their steps."""
 import ast
 import dataclasses
+from typing import ClassVar
 
 from model.world import Caller
 
@@ -14,7 +15,7 @@ class Step:
     who: str
     api: str
     weight = 1.0        # how often it is drawn
-    outdates = True     # whether it can change what a draft or rollout relies on
+    sequels: ClassVar[tuple[str, ...]] = ()     # operations that are likely to follow its success
     previews = False    # whether REST and the command line can try it as a dry run
 
     def __init_subclass__(cls):
@@ -42,18 +43,21 @@ class Step:
         """That of a proposal is stricter than the proposal: it tries the publication."""
         return self.previews and self.api in ("rest", "cli") and not getattr(self, "draft", None)
 
-    def predict(self, before):
+    def predict(self, before, tolerated=None):
         """Returns the state if the step is accepted, with the reasons to refuse it."""
         m = before.copy()
+        m.tolerated = m.tolerated if tolerated is None else tolerated
         m.refuse(self.who not in m.users or m.users[self.who].disabled, "no such user")
         self.model(m)
-        m.schemas_since = m.schemas_since if m.schemas == before.schemas else len(m.past)
-        m.epoch += self.outdates
+        m.clock += 1
         return m
 
-    def send(self, world, dry_run=False):
+    def send(self, world, dry_run=False, fault=None):
         """Returns the Reply."""
-        return getattr(self, self.api)(Caller(world, self.who, dry_run))
+        return getattr(self, self.api)(Caller(world, self.who, dry_run, fault))
+
+    def needs_reply(self):
+        return type(self).accepted is not Step.accepted
 
     def accepted(self, world, reply):
         """Does what the user does next, such as keeping a new key."""

@@ -1,7 +1,7 @@
 """Operations on users, members, keys, roles and policies."""
 import re
 
-from model.state import Skip, User
+from model.state import User
 from model.step import Step
 from model.world import expect_equal, user_name
 
@@ -22,9 +22,11 @@ def owners(m):
 
 def pick_involved(d):
     """Prefers somebody on whom a draft or rollout relies."""
-    involved = {who for draft in d.m.drafts.values() if draft.state in ("open", "scheduled")
-                for who in (draft.author, *dict(draft.approvals))} & PEOPLE.keys()
-    return d.one(involved if involved and d.chance(0.7) else PEOPLE)
+    drafts = [draft for draft in d.m.drafts.values() if draft.state in ("open", "scheduled")]
+    approvers = {who for draft in drafts[-1:] for who, _ in draft.approvals} & PEOPLE.keys()
+    involved = {who for draft in drafts for who in (draft.author, *dict(draft.approvals))}
+    involved = approvers if approvers and d.chance(0.8) else involved & PEOPLE.keys()
+    return d.one(involved if involved and d.chance(0.85) else PEOPLE)
 
 
 def has_approvals(m):
@@ -35,7 +37,7 @@ class Member(Step):
     """Gives a user a role in shop, or without `role` removes the member."""
     user: str
     role: str | None = None
-    weight = 2
+    weight, sequels = 2, ("Publish", "Member", "Set")
 
     @staticmethod
     def pick(d, api):
@@ -48,7 +50,8 @@ class Member(Step):
     def model(self, m):
         needs_owner(m, self.who)
         if self.user not in m.users:
-            raise Skip
+            m.refuse(True, "no such user")
+            return
         user, before = m.users[self.user], owners(m)
         roles = {role for role in user.roles if not role.endswith("@shop")}
         m.refuse(not self.role and roles == user.roles, "no member")
@@ -58,7 +61,6 @@ class Member(Step):
         loses = any(f"{role}@shop" in user.roles for role in RANKS[RANKS.index(self.role) + 1:])
         self.seen = {key[6:] for key in KEYS if loses and key in m.users and
                      self.user in m.users[key].holders}
-        m.doubt(any(m.users[who].disabled for who in (*before, self.user)), "a disabled member")
 
     def rest(self, c):
         if self.role:
@@ -80,6 +82,7 @@ class EndUser(Step):
     """Deletes or disables a person, or deletes the user of a key."""
     user: str
     disable: bool = False
+    sequels = ("RestoreUser", "RestoreUser", "RestoreUser", "Publish")
     is_urgent = staticmethod(has_approvals)
 
     @staticmethod
@@ -91,11 +94,10 @@ class EndUser(Step):
 
     def model(self, m):
         m.refuse(self.who != "root", "permission")
-        if not m.roles(self.user):
-            raise Skip
-        m.doubt(self.user in owners(m), "the other owners may be disabled")
-        if self.disable:
-            m.users[self.user] = m.users[self.user]._replace(disabled=True, life=m.epoch + 1)
+        if self.user not in m.users:
+            m.refuse(True, "no such user")
+        elif self.disable:
+            m.users[self.user] = m.users[self.user]._replace(disabled=True, life=m.clock + 1)
         else:
             m.refuse(owners(m) == [self.user], "last owner")
             del m.users[self.user]
@@ -115,7 +117,7 @@ class EndUser(Step):
 class RestoreUser(Step):
     """Enables a person again, or creates one of the same name, password and role."""
     user: str
-    weight = 6
+    weight, sequels = 6, ("Publish",)
 
     @staticmethod
     def pick(d, api):
@@ -123,15 +125,13 @@ class RestoreUser(Step):
                                             d.m.users[who].disabled]))
 
     def model(self, m):
-        user = m.users.get(self.user, User(frozenset([PEOPLE[self.user]]), m.epoch + 1, True))
-        if not user.disabled:
-            raise Skip
+        user = m.users.get(self.user, User(frozenset([PEOPLE[self.user]]), m.clock + 1))
         m.users[self.user] = user._replace(disabled=False)
 
     def rest(self, c):
         if self.user in c.world.m.users:
             return c.rest("POST", "users/" + self.user, dict(disabled=False), action="update")
-        c.rest("PUT", "users/" + self.user, dict(roles=[PEOPLE[self.user]]))
+        c.rest("PUT", "users/" + self.user, dict(roles=[PEOPLE[self.user]], disabled=False))
         return c.rest("POST", "users/" + self.user, dict(password="pw"), action="password")
 
     def accepted(self, world, reply):
@@ -149,6 +149,7 @@ class Key(Step):
     def pick(d, api):
         d.area, missing = "shop", KEYS.keys() - d.m.users.keys()
         verb = "add" if missing else d.choice(("rotate", "rotate", "remove"))
+        verb = verb if d.chance(0.9) else d.choice(("add", "rotate", "remove"))
         return dict(verb=verb, key=d.one(missing or KEYS)[6:],
                     expires=verb != "remove" and d.chance(0.4))
 
@@ -156,11 +157,10 @@ class Key(Step):
         needs_owner(m, self.who)
         name = "shop--" + self.key
         old = m.users.pop(name, None)
-        if (old is None) != (self.verb == "add"):
-            raise Skip
-        m.refuse(self.verb == "rotate" and old.bound, "no secret")
+        m.refuse((old is None) != (self.verb == "add"), "the key exists" if old else "no such key")
+        m.refuse(self.verb == "rotate" and old and old.bound, "no secret")
         if self.verb != "remove":
-            m.users[name] = User(frozenset([KEYS[name]]), old.life if old else m.epoch + 1,
+            m.users[name] = User(frozenset([KEYS[name]]), old.life if old else m.clock + 1,
                                  holders=frozenset([self.who]),
                                  expires=self.expires or bool(old and old.expires))
 
@@ -236,9 +236,8 @@ class Revoke(OnGrant):
         return dict(how, who="root", role=role, place=place)
 
     def model(self, m):
-        if not m.grants.pop((self.role, self.place), None):
-            raise Skip
-        m.refuse(self.prefix != "misc", "no such grant")
+        level = m.grants.pop((self.role, self.place), None)
+        m.refuse(self.prefix != "misc" or not level and not self.edit, "no such grant")
 
     def rest(self, c):
         path = "roles/" + self.role

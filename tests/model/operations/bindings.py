@@ -3,7 +3,7 @@ from typing import Any
 
 from model.issuer import ISSUER, token_for
 from model.operations.access import KEYS, needs_owner
-from model.state import Skip, State, User
+from model.state import State, User
 from model.step import Step
 from model.world import Caller, Reply, World
 
@@ -23,10 +23,9 @@ class Bind(Step):
     def model(self, m: State) -> None:
         needs_owner(m, self.who)
         name = "shop--" + self.key
-        if name in m.users:
-            raise Skip
+        m.refuse(name in m.users, "the key exists")
         m.refuse(self.issuer != ISSUER, "no such issuer")
-        m.users[name] = User(frozenset([KEYS[name]]), m.epoch + 1, holders=frozenset([self.who]),
+        m.users[name] = User(frozenset([KEYS[name]]), m.clock + 1, holders=frozenset([self.who]),
                              bound=True)
 
     def subject(self, world: World) -> str:

@@ -4,7 +4,8 @@ import tempfile
 from typing import Any
 
 from lib.pki import Openssl
-from model.state import PROJECTS, Certificate, Skip, State, own_secret
+from model.excuses import Excuse
+from model.state import Certificate, State, existing, own_secret
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -25,9 +26,7 @@ def is_granted(name: str, grant: tuple[str, ...]) -> bool:
 
 
 def pick_place(d: Any) -> dict[str, str]:
-    if d.area not in PROJECTS:
-        raise Skip
-    return dict(project=d.area, env=d.choice(("dev", "prod")))
+    return dict(project=d.project(), env=d.choice(("dev", "prod")))
 
 
 def pick_user(d: Any) -> str:
@@ -37,7 +36,7 @@ def pick_user(d: Any) -> str:
 def check_permission(m: State, who: str, project: str, env: str) -> None:
     m.refuse(not any(m.allows(role, "read", "secret", own_secret(project, env))
                      for role in m.roles(who)), "permission")
-    m.doubt(m.roles(who) & m.denies.keys(), "a policy may deny one of the secrets")
+    m.doubt(m.is_denied(who, own_secret(project, env)), Excuse.DENIED_SECRET)
 
 
 class AllowNames(Step):
@@ -45,7 +44,7 @@ class AllowNames(Step):
     project: str
     env: str
     names: tuple[str, ...]
-    weight, outdates = 0.3, False
+    weight = 0.3
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
@@ -68,7 +67,7 @@ class IssueCertificate(Step):
     project: str
     env: str
     names: tuple[str, ...]
-    weight, outdates = 0.7, False
+    weight = 0.7
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
@@ -95,16 +94,14 @@ class IssueCertificate(Step):
 
 class RevokeCertificate(Step):
     label: str
-    weight, outdates = 0.4, False
+    weight = 0.4
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
         return dict(who=pick_user(d), label=d.one(d.m.certificates))
 
     def model(self, m: State) -> None:
-        if self.label not in m.certificates:
-            raise Skip
-        one = m.certificates[self.label]
+        one = existing(m.certificates, self.label)
         check_permission(m, self.who, one.project, one.env)
         m.certificates[self.label] = one._replace(revoked=True)
 

@@ -4,10 +4,15 @@ import re
 from typing import Any
 
 from lib.http_client import b64
-from model.rules import change, differing, keep_type, switches_on, written
-from model.state import Flag, Skip, area_of, as_text, is_bulk, is_flag, same
+from model.connection import compact
+from model.excuses import Excuse
+from model.rules import (BROKEN_REFERENCES, change, check_environment, check_permission,
+                         check_schema_permission, completed, differing, keep_type, restores,
+                         stays_off)
+from model.state import (REFERENCE, Flag, area_of, as_text, covers, existing, is_bulk, is_flag,
+                         reference_to, same)
 from model.step import Step
-from model.world import Caller, expect_equal, store_key
+from model.world import expect_equal, store_key
 
 TYPES = {bool: "boolean", int: "number", str: "string"}
 
@@ -17,11 +22,39 @@ def as_draft(step):
     return {"as": "draft"} if step.draft else {}
 
 
-def to_change(name, value):
+def to_change(name, value, note=""):
     kind = dict(kind="flag") if is_flag(name) else {}
     if value is None:
         return dict(kind, key=name, op="delete")
-    return dict(kind, key=name, value=dict(percentage=value) if kind else value)
+    return dict(kind, key=name, value=dict(percentage=value, description=note) if kind else value)
+
+
+def scope(env, name):
+    """Returns a test for the keys that a name or prefix covers."""
+    return lambda key: key[0] == env and (key[1] == name or name.endswith("/") and
+                                          key[1].startswith(name))
+
+
+def check_raw_deletion(m, env, name):
+    """A guard may refuse it without looking at what is stored."""
+    m.doubt(any(guard.get("approvals") for guard in m.guards.values()) or
+            m.approvals_for(env, name), Excuse.RAW_WRITE)
+
+
+def propose_one(m, who, key, value, draft, is_explicit):
+    """A request that can only make a draft is refused if there is nothing to propose."""
+    if same(value, m.values.get(key)) and not restores(m, key):
+        m.refuse(is_explicit, "it would change nothing")
+    change(m, who, differing(m, who, {key: value}, listed=True, draft=draft), draft)
+
+
+def restore(m, step, values, is_covered, listed=False):
+    """Writes earlier values again."""
+    values = {key: value for key, value in values.items()
+              if value is not None or not stays_off(m, key)}
+    m.doubt(m.rollout and any(map(is_covered, m.rollout.writes)), Excuse.ROLLED_OUT_KEY)
+    change(m, step.who, differing(m, step.who, values, listed=listed and not step.draft),
+           step.draft)
 
 
 class Set(Step):
@@ -45,7 +78,10 @@ class Set(Step):
         value = self.value if self.typed else keep_type(
             m, self.who, self.env, self.key,
             self.value if self.api == "rest" else as_text(self.value))
-        change(m, self.who, {(self.env, self.key): value}, self.draft, raw=self.api == "etcd")
+        if self.draft:
+            propose_one(m, self.who, (self.env, self.key), value, self.draft, self.api == "rest")
+        else:
+            change(m, self.who, {(self.env, self.key): value}, raw=self.api == "etcd")
 
     def rest(self, c):
         body = dict(value=self.value, **(dict(type=TYPES[type(self.value)]) if self.typed else {}))
@@ -74,16 +110,19 @@ class Delete(Step):
 
     @staticmethod
     def pick(d, api):
-        env, name = d.stored()
+        env, name = d.stored() if d.chance(0.95) else (d.env(), d.key())
         if api == "etcd" and d.chance(0.3):
             name = d.area + d.choice(("/", "/cache/"))
         return dict(name=name, env=env, draft=None if api == "etcd" else d.draft(0.2))
 
     def model(self, m):
-        writes = {(env, name): None for env, name in m.values
-                  if env == self.env and name.startswith(self.name)}
+        is_covered = scope(self.env, self.name)
+        writes = dict.fromkeys(filter(is_covered, m.values))
+        m.doubt(m.rollout and any(map(is_covered, m.rollout.writes)), Excuse.ROLLED_OUT_KEY)
         if not writes:
-            raise Skip
+            m.refuse(self.api != "etcd", "no such config")
+            m.refuse(not m.may(self.who, "write", self.env, self.name), "permission")
+            check_raw_deletion(m, self.env, self.name)
         change(m, self.who, writes, self.draft, raw=self.api == "etcd")
 
     def has_dry_run(self):
@@ -117,23 +156,34 @@ class Rename(Step):
         return dict(old=d.stored(lambda name: not is_flag(name))[1], new=d.key())
 
     def model(self, m):
-        if self.old == self.new or m.rollout or not any(self.old == x for _, x in m.values):
-            raise Skip
+        m.refuse(not any(self.old == name for _, name in m.values), "no such config")
         m.refuse(any(self.new == name for _, name in m.values), "the new name exists")
-        m.doubt(not m.may(self.who, "read", "default", self.old), "permission")
-        m.doubt(m.schemas or m.guards, "it may leave a schema or guard")
-        if any(name in m.schemas for name in (self.old, self.new)):
-            raise Skip      # The schema moves too.
+        m.refuse(m.rollout and {self.old, self.new} & {name for _, name in m.rollout.writes},
+                 "being rolled out")
+        schemas = m.schemas.copy()
+        if self.leaves(m.schemas) == [self.old] and self.new not in m.schemas:
+            m.schemas[self.new] = m.schemas.pop(self.old)
+            check_schema_permission(m, self.who, self.old)
+        m.refuse(self.leaves(m.schemas) or self.leaves(m.guards), "it leaves a schema or guard")
+
+        def follow(match):
+            is_moved = match[1] != "secret" and match[2] == self.old
+            return reference_to(self.new, match[1] or "") if is_moved else match[0]
         writes = {}
         for (env, name), value in m.values.items():
-            moved = value if not isinstance(value, str) else re.sub(
-                r"(\$\{(?:(?!secret:)[-\w]+:)?)%s\}" % re.escape(self.old), r"\g<1>%s}" % self.new,
-                value)
+            moved = REFERENCE.sub(follow, value) if isinstance(value, str) else value
             if name == self.old:
                 writes.update({(env, name): None, (env, self.new): moved})
             elif moved != value:
                 writes[env, name] = moved
         change(m, self.who, writes)
+        if writes:
+            m.past = (*m.past[:-1], m.past[-1]._replace(schemas=schemas))
+
+    def leaves(self, rules):
+        """The schemas or guards of the old name that have no equal for the new one."""
+        kept = [rule for name, rule in rules.items() if covers(name, self.new)]
+        return [name for name, rule in rules.items() if covers(name, self.old) and rule not in kept]
 
     def rest(self, c):
         return c.rest("POST", "rename", {"from": self.old, "to": self.new})
@@ -147,6 +197,7 @@ class Apply(Step):
     env: str
     changes: dict
     draft: str | None = None
+    note: str = ""
     weight, previews = 3, True
 
     @staticmethod
@@ -157,21 +208,27 @@ class Apply(Step):
             deletes = (env, name) in d.m.values and d.chance(0.3)
             changes[name] = (None if deletes else d.choice((0, 100)) if is_flag(name) else
                              d.value(name))
-        return dict(env=env, changes=changes, draft=None if api == "etcd" else d.draft())
+        return dict(env=env, changes=changes, draft=None if api == "etcd" else d.draft(),
+                    note=d.note() * any(map(is_flag, changes)))
 
     def model(self, m):
         writes, raw = {}, self.api == "etcd"
         for name, value in self.changes.items():
             if value is None and (self.env, name) not in m.values:
-                raise Skip
+                m.refuse(not raw, "no such config")
+                m.doubt(m.rollout and (self.env, name) in m.rollout.writes, Excuse.ROLLED_OUT_KEY)
+                check_raw_deletion(m, self.env, name)
+                continue
             if value is not None:
-                value = Flag(value) if is_flag(name) else keep_type(
+                value = Flag(value, note=self.note) if is_flag(name) else keep_type(
                     m, self.who, self.env, name, as_text(value) if raw else value)
             writes[self.env, name] = value
-        change(m, self.who, writes if raw else differing(m, self.who, writes), self.draft, raw)
+        if not raw:
+            writes = differing(m, self.who, writes, listed=True, draft=self.draft)
+        change(m, self.who, writes, self.draft, raw)
 
     def body(self):
-        return dict(changes=[to_change(*item) for item in self.changes.items()])
+        return dict(changes=[to_change(*item, self.note) for item in self.changes.items()])
 
     def rest(self, c):
         return c.rest("POST", "txn", self.body(), environment=self.env, **as_draft(self))
@@ -186,7 +243,8 @@ class Apply(Step):
             key = b64(store_key(self.env, name))
             if value is None:
                 return dict(request_delete_range=dict(key=key))
-            text = as_text(to_change(name, value)["value"])
+            text = compact(to_change(name, value, self.note)["value"])
+            text = text if is_flag(name) else as_text(value)
             return dict(request_put=dict(key=key, value=b64(text)))
         never = dict(key=b64(store_key(self.env, next(iter(self.changes)))), target="VERSION",
                      result="LESS", version=0)
@@ -209,13 +267,15 @@ class Import(Step):
         keys = [d.key() for _ in range(d.choice((0, 1, 2, 4)))]
         entries = {key.removeprefix(below or ""): d.value(key) for key in keys
                    if key.startswith(below or "")}
-        is_plain = not any("/" in name or "$" in as_text(v) for name, v in entries.items())
+        is_plain = all(re.fullmatch(r"[a-zA-Z0-9_]+", name) and "$" not in as_text(value)
+                       for name, value in entries.items())
         return dict(env=d.env(), below=below, entries=entries, replace=d.chance(0.5),
                     format="env" if is_plain and d.chance(0.5) else "json", draft=d.draft(0.2))
 
     def model(self, m):
         prefix, writes = self.below or "", {}
-        m.doubt(not self.below, "it needs permission on all configs")
+        check_environment(m, self.env, prefix)
+        m.refuse(not m.may(self.who, "read", self.env, prefix), "permission")
         if self.replace:
             m.refuse(self.below is None, "replace without a prefix")
             m.refuse(self.format == "env" and not self.entries, "replace by an empty file")
@@ -260,17 +320,22 @@ class Promote(Step):
         def is_named(name):
             return name.startswith(self.name) if self.name.endswith("/") else name == self.name
         names = list(filter(is_named, m.names(self.source)))
-        if not names or self.source == self.target or is_flag(self.name) and (
-                m.effective(self.source, self.name) == m.effective(self.target, self.name)):
-            raise Skip
+        m.refuse(self.source == self.target, "one environment")
+        m.refuse(not names and not (self.prune and any(map(is_named, m.names(self.target)))),
+                 "nothing to promote")
+        for env in (self.source, self.target):
+            check_permission(m, self.who, "read", [(env, self.name)])
         m.refuse(not all(m.may(self.who, "read", m.source(self.source, name), name)
                          for name in names), "permission on the source")
-        m.doubt(not all(m.may(self.who, "read", env, self.name) for env in m.chain(self.source)),
-                "unreadable source")
-        if not all(m.may(self.who, "read", e, self.name) for e in m.chain(self.target)[1:]):
-            raise Skip      # Which values count as equal depends on what the user can read.
-        writes = {(self.target, name): m.effective(self.source, name) for name in names
-                  if not same(m.effective(self.source, name), m.effective(self.target, name))}
+        writes = {}
+        for name in names:
+            value, old = m.effective(self.source, name), m.effective(self.target, name)
+            if not is_flag(name) and old is not None and type(old) is not type(value):
+                m.skip(not m.refusals, Excuse.PROMOTED_TYPE)
+                value = keep_type(m, self.who, self.target, name, value)
+            key = self.target, name
+            if not same(completed(m, {key: value})[key], old):
+                writes[key] = value
         if self.prune:
             writes.update(((env, name), None) for env, name in m.values
                           if env == self.target and is_named(name) and name not in names)
@@ -305,24 +370,19 @@ class Rollback(Step):
         return dict(name=name, env=env, draft=d.draft(0.2))
 
     def model(self, m):
-        if self.changes_ago > len(m.past):
-            raise Skip
+        check_permission(m, self.who, "read", [(self.env, self.name)])
+        versions = m.history.get((self.env, self.name), ())
+        is_covered = scope(self.env, self.name)
         if self.changes_ago:
-            old = m.past[-self.changes_ago]
-            writes = {(env, name): old.get((env, name)) for env, name in (*old, *m.values)
-                      if env == self.env and name.startswith(self.name)}
+            old = existing(m.past, -self.changes_ago).values
+            restore(m, self, {key: old.get(key) for key in filter(is_covered, (*old, *m.values))},
+                    is_covered)
+        elif len(versions) < 2:
+            m.refuse(True, "no previous version")
         else:
-            versions = m.history.get((self.env, self.name), ())
-            if len(versions) < 2:
-                raise Skip
-            is_back = versions[-1] is not None and any(same(versions[-1], v) for v in versions[:-2])
-            (m.doubt if is_flag(self.name) else m.refuse)(is_back, "already rolled back")
-            writes = {(self.env, self.name): versions[-2]}
-            now = m.values.get((self.env, self.name))
-            if is_flag(self.name) and now and not versions[-2] and (
-                    now.off or switches_on(m, written(m, writes))):
-                writes = {}     # The flag is not deleted, so that it stays off.
-        change(m, self.who, differing(m, self.who, writes), self.draft)
+            m.refuse(versions[-1] is not None and any(same(versions[-1], v) for v in versions[:-2]),
+                     "already rolled back")
+            restore(m, self, {(self.env, self.name): versions[-2]}, is_covered, listed=True)
 
     def rest(self, c):
         point = (dict(prefix=self.name, revision=c.world.revisions[-self.changes_ago])
@@ -347,33 +407,29 @@ class Undo(Step):
 
     @staticmethod
     def pick(d, api):
-        states, ago = (*d.m.past, d.m.values), d.choice((1, 1, 2, 4))
-        old, new = states[-ago - 1:][0], states[-ago:][0]
-        env, name = d.one([key for key in (*old, *new)
-                           if not is_flag(key[1]) and not same(old.get(key), new.get(key))])
-        return dict(area=area_of(name), env=env, changes_ago=ago, force=d.chance(0.2),
-                    draft=d.draft(0.2))
+        ago = d.choice((1, 1, 2, 4))
+        env, name = d.one([key for key in existing(d.m.past, -ago).keys if not is_flag(key[1])])
+        d.area = area_of(name)
+        return dict(area=d.area, env=env, changes_ago=ago, force=d.chance(0.3), draft=d.draft(0.2))
 
     def model(self, m):
-        if self.changes_ago > len(m.past):
-            raise Skip
-        old, new = (*m.past, m.values)[-self.changes_ago - 1:][:2]
-        keys = [(env, name) for env, name in {**old, **new, **m.values}
-                if env == self.env and name.startswith(self.area + "/")]
-        writes = {key: old.get(key) for key in keys if not same(old.get(key), new.get(key))}
-        since = [key for key in keys if not same(m.values.get(key), new.get(key))]
-        # Force also waives other checks, and the change may have written equal values too.
-        if not writes or self.force and (None in writes.values() or set(since) - set(writes)):
-            raise Skip
-        m.refuse(not self.force and any(not same(m.values.get(key), writes[key])
-                                        for key in since if key in writes), "changed since")
-        m.doubt(set(since) - set(writes), "an equal value has changed since")
-        change(m, self.who, differing(m, self.who, writes), self.draft)
+        undone = existing(m.past, -self.changes_ago)
+        result = m.values if self.changes_ago == 1 else m.past[1 - self.changes_ago].values
+        keys = [key for key in undone.keys
+                if key[0] == self.env and key[1].startswith(self.area + "/")]
+        existing(keys, 0)
+        m.refuse(not self.force and any(
+            not same(m.values.get(key), result.get(key)) and
+            not same(m.values.get(key), undone.values.get(key)) for key in keys), "changed since")
+        restore(m, self, {key: undone.values.get(key) for key in sorted(keys)}, keys.count)
+        if self.force and set(m.refusals) <= set(BROKEN_REFERENCES):
+            trial = m.copy()
+            trial.write(m.drafts[self.draft].writes if self.draft in m.drafts else {})
+            m.skip(m.refusals or trial.with_rollout().unloadable(), Excuse.FORCED_UNDO)
 
     def revision(self, c):
-        events = Caller(c.world, "root", False).rest(
-            "GET", "timeline", prefix=self.area + "/", environment=self.env, kind="config",
-            limit=100).json["items"]
+        events = c.world.reader(self.area, self.env).get(
+            f"timeline?prefix={self.area}/&environment={self.env}&kind=config&limit=100")["items"]
         return min(event["revision"] for event in events
                    if event["revision"] > c.world.revisions[-self.changes_ago])
 
@@ -391,7 +447,6 @@ class Export(Step):
     """Reads an environment's own configs, as they are written."""
     area: str
     env: str
-    outdates = False
 
     @staticmethod
     def pick(d, api):
@@ -416,7 +471,6 @@ class Resolve(Step):
     """Reads a config with its references and secrets."""
     key: str
     env: str
-    outdates = False
 
     @staticmethod
     def pick(d, api):
@@ -424,14 +478,14 @@ class Resolve(Step):
 
     def model(self, m):
         used = set()
-        if m.effective(self.env, self.key) is None:
-            raise Skip
-        m.resolve(self.env, self.key, used=used)
+        m.refuse(m.effective(self.env, self.key) is None, "no such config")
+        if not m.refusals:
+            m.resolve(self.env, self.key, used=used)
         for env, name in sorted(used):
             m.refuse(not m.may(self.who, "read", env, name),
                      "deny" if m.is_denied(self.who, name) else "permission")
-            m.doubt(not all(m.may(self.who, "read", e, self.key) for e in m.chain(self.env)),
-                    "unreadable environment")
+        m.doubt(not all(m.may(self.who, "read", e, self.key) for e in m.chain(self.env)),
+                Excuse.UNREADABLE_ANCESTOR)
 
     def rest(self, c):
         return c.rest("GET", "config/" + self.key, environment=self.env, resolve=True)

@@ -3,8 +3,9 @@ import json
 import shutil
 from typing import NamedTuple
 
+from model.excuses import Excuse
 from model.rules import change, converted, differing, keep_type
-from model.state import PROJECTS, Skip, is_flag, same
+from model.state import PROJECTS, existing, is_flag, same
 from model.step import Step
 
 
@@ -20,9 +21,14 @@ def owned(m, project):
             if not is_flag(key[1]) and key[1].startswith(project + "/" if project else "")}
 
 
+def check_repetition(m, writes):
+    """An earlier apply may have made the same change, which somebody has undone since."""
+    m.doubt(any(key in m.aborted or value in (None, *m.history.get(key, ()))[:-1]
+                for key, value in writes.items()), Excuse.REPEATED_CHANGE)
+
+
 class ExportDirectory(Step):
     project: str
-    outdates = False
 
     @staticmethod
     def pick(d, api):
@@ -63,13 +69,12 @@ class ApplyDirectory(Step):
                     who=d.who() if project else "root")
 
     def files(self, m):
-        files = {**m.directories[self.project].files, **self.edits}
+        files = {**existing(m.directories, self.project).files, **self.edits}
         return {key: value for key, value in files.items() if value is not None}
 
     def model(self, m):
-        if self.project not in m.directories or not self.files(m):
-            raise Skip
-        directory, files = m.directories[self.project], self.files(m)
+        files, directory = self.files(m), m.directories[self.project]
+        m.refuse(not files, "an empty folder")
         if directory.is_new:
             directory = directory._replace(applied=frozenset(), is_new=False)
         writes = {key: None for key, value in owned(m, self.project).items()
@@ -79,12 +84,13 @@ class ApplyDirectory(Step):
             # A quoted number or boolean in a file names the type string.
             is_meant = converted(value, 0) is not None or converted(value, True) is not None
             writes[key] = value if is_meant else keep_type(m, self.who, *key, value)
-        m.doubt(m.has_aborted or any(value in (None, *m.history.get(key, ()))[:-1]
-                                     for key, value in writes.items()),
-                "it may repeat what somebody has undone")
-        if any(other.applied for name, other in m.directories.items() if name != self.project):
-            raise Skip      # Two directories would compete for the same configs.
-        change(m, self.who, differing(m, self.who, writes))
+        m.doubt(m.rollout and owned(m.with_rollout(), self.project) != owned(m, self.project),
+                Excuse.DIRECTORY_IN_ROLLOUT)
+        writes = differing(m, self.who, writes)
+        check_repetition(m, writes)
+        m.doubt(any(writes.keys() & other.applied for name, other in m.directories.items()
+                    if name != self.project), Excuse.OTHER_DIRECTORY)
+        change(m, self.who, writes)
         may_write = {key for key in (*files, *directory.applied)
                      if m.may(self.who, "write", *key) or m.may(self.who, "publish", *key)}
         m.directories[self.project] = directory._replace(

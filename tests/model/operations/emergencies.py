@@ -2,12 +2,21 @@
 from typing import Any
 
 from model import rules
-from model.state import PROJECT_ENVIRONMENTS, PROJECTS, Draft, Skip, area_of, is_bulk, is_flag, same
+from model.excuses import Excuse
+from model.state import PROJECTS, Draft, area_of, covers, existing, is_bulk, is_flag, same
 from model.step import Step
 
 
 def is_entitled(m: Any, who: str, project: str) -> bool:
     return who in m.users and m.may(who, "approve", "prod", project + "/")
+
+
+def review(m: Any, who: str, name: str) -> None:
+    draft = m.drafts[name]
+    m.refuse(not is_entitled(m, who, area_of(next(iter(draft.writes))[1])), "permission")
+    m.refuse(who == draft.author, "its author")
+    m.refuse(not draft.unreviewed, "published")
+    m.drafts[name] = draft._replace(unreviewed=False)
 
 
 class Emergency(Step):
@@ -24,36 +33,35 @@ class Emergency(Step):
             (ago, key) for ago, old in enumerate(reversed(d.m.past[-5:]), 1)
             for key, value in d.m.values.items()
             if area_of(key[1]) in PROJECTS and not is_flag(key[1]) and not is_bulk(key[1])
-            and not same(old.get(key), value)])
+            and not same(old.values.get(key), value)])
         d.area = area_of(name)
         return dict(name=name, env=env, changes_ago=ago, record=f"emergency{d.number}")
 
     def model(self, m: Any) -> None:
         key = self.env, self.name
-        if self.changes_ago > len(m.past) or self.env not in PROJECT_ENVIRONMENTS or any(
-                m.parents.get(env) != "default" for env in ("dev", "prod")):
-            raise Skip
         then = m.copy()
-        then.values = m.past[-self.changes_ago]
-        writes = {key: then.values.get(key)}
-        if same(writes[key], m.values.get(key)):
-            raise Skip
+        then.values = existing(m.past, -self.changes_ago).values
+        writes = rules.differing(m, self.who, {key: then.values.get(key)})
+        if not writes:
+            return
         before, after = m.copy(), rules.written(m, writes)
         m.refuse(not is_entitled(m, self.who, area_of(self.name)), "permission")
         rules.check_references(m, self.who, writes)
         rules.check_no_rollout(m, writes)
         guarded, near = rules.check_content(m, before, after)
-        is_own = all(area_of(name) == area_of(self.name) for _, name in (*guarded, *near))
-        m.doubt(m.guards or not is_own, "another review")
-        live = after.effective("prod", self.name)
-        is_new = not same(live, before.effective("prod", self.name))
-        # The model keeps no history of parents, and prod may have had another one.
-        m.doubt(is_new, "prod read something else")
-        m.refuse(is_new and not same(live, then.effective("prod", self.name)) and
-                 ("prod", self.name) not in then.values and "default" != self.env,
-                 "never live")
+        by_root = {(env, name) for env, name in near | guarded for rule, guard in m.guards.items()
+                   if covers(rule, name) and env in guard.get("environments", [env]) and
+                   guard.get("approvals")}
+        m.refuse(by_root & guarded, "root's guard")
+        m.doubt(by_root, Excuse.GUARD_REACH)
+        if not same(after.effective("prod", self.name), before.effective("prod", self.name)):
+            texts, values = zip(*((state.effective("prod", self.name), state.readings(
+                [self.name]).get(("prod", self.name), [None])[0]) for state in (then, after)))
+            m.refuse(not same(*texts), "never live")
+            m.skip(not m.refusals and not same(*values), Excuse.EMERGENCY_REFERENCE)
+            m.refuse(not same(*values), "never live")
         m.write(writes)
-        m.drafts[self.record] = Draft(self.who, frozenset([self.who]), writes, {}, False, m.epoch,
+        m.drafts[self.record] = Draft(self.who, frozenset([self.who]), writes, {}, False, before,
                                       state="published", unreviewed=True)
 
     def rest(self, c: Any) -> Any:
@@ -64,13 +72,10 @@ class Emergency(Step):
         return c.cli("rollback", c.world.revisions[-self.changes_ago], self.name,
                      environment=self.env, emergency="down")
 
-    def accepted(self, world: Any, reply: Any) -> None:
-        world.drafts[self.record] = world.root.get("drafts?state=unreviewed")["items"][0]["id"]
-
 
 class ReviewEmergency(Step):
     of: str
-    weight, outdates = 2, False
+    weight = 2
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
@@ -79,13 +84,8 @@ class ReviewEmergency(Step):
         return dict(of=name)
 
     def model(self, m: Any) -> None:
-        draft = m.drafts.get(self.of)
-        if not draft or not draft.unreviewed:
-            raise Skip
-        (_, name), = draft.writes
-        m.refuse(not is_entitled(m, self.who, area_of(name)), "permission")
-        m.refuse(self.who == draft.author, "its author")
-        m.drafts[self.of] = draft._replace(unreviewed=False)
+        existing(m.drafts, self.of)
+        review(m, self.who, self.of)
 
     def rest(self, c: Any) -> Any:
         return c.rest("POST", f"drafts/{c.world.drafts[self.of]}:approve", {})

@@ -1,6 +1,6 @@
 """Operations on a flag in all environments."""
 from model.rules import change
-from model.state import Skip, is_flag
+from model.state import is_flag
 from model.step import Step
 
 
@@ -15,8 +15,8 @@ class FlagDeleteEverywhere(Step):
 
     def model(self, m):
         writes = {(env, name): None for env, name in m.values if name == self.name}
-        if self.who != "root" or not writes or not is_flag(self.name):
-            raise Skip
+        m.refuse(self.who != "root", "permission")
+        m.refuse(not writes, "no such flag")
         change(m, self.who, writes)
 
     def cli(self, c):

@@ -4,9 +4,11 @@ import shutil
 from typing import Any
 
 from lib.http_client import b64
+from model.connection import compact
 from model.operations.configs import as_draft
-from model.rules import change, completed, differing
-from model.state import PROJECTS, Flag, Skip, State, area_of, is_flag
+from model.operations.directories import check_repetition
+from model.rules import change, differing
+from model.state import PROJECTS, Flag, State, area_of, is_flag
 from model.step import Step
 from model.world import Caller, Reply, Violation, store_key
 
@@ -17,6 +19,7 @@ class Definition(Step):
     percentage: int
     enabled: bool | None = None     # None leaves the field out.
     draft: str | None = None
+    note: str = ""
 
     @staticmethod
     def is_urgent(m: State) -> bool:
@@ -26,14 +29,15 @@ class Definition(Step):
     def fields(d: Any, drafts: bool = True) -> dict[str, Any]:
         return dict(name=d.flag(), env=d.env(), percentage=d.choice((0, 100)),
                     enabled=d.choice((None, None, True, True, False)),
-                    draft=d.draft(0.3) if drafts else None)
+                    draft=d.draft(0.3) if drafts else None, note=d.note())
 
     def definition(self) -> dict[str, Any]:
         said = {} if self.enabled is None else dict(enabled=self.enabled)
-        return dict(said, percentage=self.percentage)
+        return dict(said, percentage=self.percentage, description=self.note)
 
     def writes(self) -> dict:
-        return {(self.env, self.name): Flag(self.percentage, declared_off=self.enabled is False)}
+        return {(self.env, self.name): Flag(self.percentage, declared_off=self.enabled is False,
+                                            note=self.note, has_enabled=self.enabled is not None)}
 
     def model(self, m: State) -> None:
         says_on = self.enabled is True
@@ -61,12 +65,12 @@ class Define(Definition):
         return c.rest("PUT", "flags/" + self.name, self.definition(), environment=self.env)
 
     def cli(self, c: Caller) -> Reply:
-        return c.cli("flag", "set", self.name, json.dumps(self.definition()), environment=self.env,
+        return c.cli("flag", "set", self.name, compact(self.definition()), environment=self.env,
                      draft=bool(self.draft))
 
     def etcd(self, c: Caller) -> Reply:
         return c.etcd("put", key=b64(store_key(self.env, self.name)),
-                      value=b64(json.dumps(self.definition())))
+                      value=b64(compact(self.definition())))
 
 
 class ImportFlag(Definition):
@@ -96,8 +100,7 @@ class ApplyFlag(Definition):
         return Definition.fields(d, drafts=False)
 
     def model(self, m: State) -> None:
-        m.doubt(m.has_aborted or len(m.history.get((self.env, self.name), ())) > 1,
-                "it may repeat what somebody has undone")
+        check_repetition(m, self.writes())
         super().model(m)
 
     def cli(self, c: Caller) -> Reply:
@@ -120,10 +123,8 @@ class RollOutFlag(Definition):
 
     def model(self, m: State) -> None:
         old = m.values.get((self.env, self.name))
-        if m.rollout or not old or self.enabled is False or m.quotas or (
-                completed(m, self.writes(), self.enabled is True)[self.env, self.name] == old):
-            raise Skip
-        m.refuse(old.public, "the definition would make the flag private")
+        m.refuse(not old, "it would create the flag")
+        m.refuse(old and old.public, "the definition would make the flag private")
         super().model(m)
 
     def rest(self, c: Caller) -> Reply:
@@ -142,8 +143,8 @@ class RollOutFlag(Definition):
                 watch, = app.post(route, {})["watches"]
             app.post(route, dict(process=f"{path} {project}", sequence=1, counts=[dict(
                 watch=watch["watch"], metric="errors", group="new", cells=[[0, 5, 1, 1]])]))
-        world.until("the stored outcomes", lambda: world.root.get(path)["outcomes"][0].get(
-            "new") == dict(count=5, mean=0.2))
+        world.until("the stored outcomes", lambda: world.reader(area_of(self.name)).get(path)[
+            "outcomes"][0].get("new") == dict(count=5, mean=0.2))
 
     def accepted(self, world: Any, reply: Reply) -> None:
         super().accepted(world, reply)
@@ -153,5 +154,5 @@ class RollOutFlag(Definition):
 
         def has_ended() -> bool:
             world.root.ask("POST", path + ":next", {})
-            return world.root.get(path)["state"] == "done"
+            return world.reader(area_of(self.name)).get(path)["state"] == "done"
         world.until("the end of the flag's rollout", has_ended)

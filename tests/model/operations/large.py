@@ -98,6 +98,6 @@ class RollbackMany(Rollback):
     def pick(d: Draw, api: str) -> dict[str, Any]:
         now = set(crowded(d.m.values))
         ago, (env, d.area) = d.one([
-            (ago, place) for ago, values in enumerate(reversed(d.m.past[-8:]), 1)
-            for place in now.symmetric_difference(crowded(values))])
+            (ago, place) for ago, old in enumerate(reversed(d.m.past[-8:]), 1)
+            for place in now.symmetric_difference(crowded(old.values))])
         return dict(name=d.area + "/", env=env, changes_ago=ago, draft=d.draft())

@@ -1,7 +1,7 @@
 """A project's locks."""
 from typing import Any
 
-from model.state import PROJECTS, Skip, State
+from model.state import PROJECTS, State
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -10,13 +10,11 @@ class TakeLock(Step):
     """Root checks whom the lock excludes, and then releases it, so the model need not keep it."""
     project: str
     env: str
-    weight, outdates = 0.5, False
+    weight = 0.5
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
-        if d.area not in PROJECTS:
-            raise Skip
-        return dict(project=d.area, env=d.choice(("dev", "prod")))
+        return dict(project=d.project(), env=d.choice(("dev", "prod")))
 
     def model(self, m: State) -> None:
         kinds = ["app-" + self.env, "approver", "owner"]

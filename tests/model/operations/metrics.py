@@ -1,7 +1,7 @@
 """A project's metrics."""
 from typing import Any
 
-from model.state import PROJECTS, Skip, State
+from model.state import PROJECTS, State
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -10,16 +10,14 @@ class SetMetric(Step):
     """Its author removes it at once, so the model need not keep it."""
     project: str
     margin: float = 0.005
-    weight, outdates = 0.5, False
+    weight = 0.5
 
     def has_dry_run(self) -> bool:
         return self.api == "cli"    # The route has no parameter for it.
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
-        if d.area not in PROJECTS:
-            raise Skip
-        return dict(project=d.area, margin=0.005 if d.chance(0.8) else 5)
+        return dict(project=d.project(), margin=0.005 if d.chance(0.8) else 5)
 
     def model(self, m: State) -> None:
         m.refuse(not m.roles(self.who) & {"root", "owner@" + self.project}, "permission")
@@ -34,8 +32,8 @@ class SetMetric(Step):
                      margin=f"{100 * self.margin}%")
 
     def accepted(self, world: World, reply: Reply) -> None:
-        listed = {p: [m["name"] for m in world.root.get(f"projects/{p}/metrics")["metrics"]]
-                  for p in PROJECTS}
+        listed = {p: [m["name"] for m in world.reader(p).get(f"projects/{p}/metrics")[
+            "metrics"]] for p in PROJECTS}
         expect_equal("the metrics", listed,
                      {p: ["errors"] + ["failed"] * (p == self.project) for p in PROJECTS})
         path = f"projects/{self.project}/metrics"

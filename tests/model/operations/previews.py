@@ -1,7 +1,7 @@
 """Operations on the short-lived and personal environments of shop, and on their keys."""
 import re
 
-from model.state import Preview, Skip, User
+from model.state import Preview, User
 from model.step import Step
 
 NAMES = ("pr-1", "pr-2")
@@ -17,7 +17,8 @@ def needs_developer(m, who):
 
 
 def needs_user_or_approver(m, who, preview):
-    m.refuse(preview.personal and preview.creator != who and
+    m.refuse(not preview, "no such environment")
+    m.refuse(preview and preview.personal and preview.creator != who and
              not holds(m, who, "approver", "owner"), "another's personal environment")
 
 
@@ -25,7 +26,6 @@ class PreviewAdd(Step):
     """Adds or renews a short-lived environment, or without a name a personal one."""
     name: str | None
     parent: str
-    outdates = False
 
     @staticmethod
     def pick(d, api):
@@ -35,8 +35,7 @@ class PreviewAdd(Step):
 
     def model(self, m):
         name = self.name or self.who
-        if not self.name and (name in m.previews or "--" in name):
-            raise Skip
+        m.refuse(not self.name and "--" in name, "a key is no person")
         needs_developer(m, self.who)
         m.refuse(self.parent != "dev", "a reviewed or foreign parent")
         m.previews.setdefault(name, Preview(self.who, not self.name))
@@ -52,7 +51,6 @@ class PreviewAdd(Step):
 
 class OnPreview(Step):
     name: str
-    outdates = False
 
     @property
     def key(self):
@@ -70,11 +68,10 @@ class PreviewKey(OnPreview):
         return OnPreview.draw(d)
 
     def model(self, m):
-        if self.name not in m.previews or self.key in m.users:
-            raise Skip
+        m.refuse(self.key in m.users, "the key exists")
         needs_developer(m, self.who)
-        needs_user_or_approver(m, self.who, m.previews[self.name])
-        m.users[self.key] = User(frozenset([f"app-shop.{self.name}@shop"]), m.epoch + 1,
+        needs_user_or_approver(m, self.who, m.previews.get(self.name))
+        m.users[self.key] = User(frozenset([f"app-shop.{self.name}@shop"]), m.clock + 1,
                                  holders=frozenset([self.who]))
 
     def rest(self, c):
@@ -95,10 +92,8 @@ class PreviewRemove(OnPreview):
         return OnPreview.draw(d)
 
     def model(self, m):
-        if self.name not in m.previews:
-            raise Skip
         needs_developer(m, self.who)
-        needs_user_or_approver(m, self.who, m.previews.pop(self.name))
+        needs_user_or_approver(m, self.who, m.previews.pop(self.name, None))
         m.users.pop(self.key, None)
 
     def rest(self, c):

@@ -3,9 +3,9 @@ from typing import Any
 
 from model.operations.configs import as_draft
 from model.operations.flags import current
-from model.promises import promise, stored
+from model.promises import flags_of, promise
 from model.rules import change
-from model.state import Skip, State, is_flag
+from model.state import Flag, State, is_flag
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -15,28 +15,30 @@ class MarkPublic(Step):
     env: str
     public: bool
     draft: str | None = None
+    note: str = ""
     weight, previews = 2, True
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
-        return dict(name=d.stored(is_flag)[1], env=d.env(), public=d.chance(0.8), draft=d.draft())
+        return dict(name=d.stored(is_flag)[1], env=d.env(), public=d.chance(0.8), draft=d.draft(),
+                    note=d.note())
 
     def model(self, m: State) -> None:
-        flag = current(m, self.who, self.env, self.name)
-        if not flag or flag.public == self.public:
-            raise Skip
-        change(m, self.who, {(self.env, self.name): flag._replace(public=self.public)}, self.draft)
+        flag: Flag = current(m, self.who, self.env, self.name) or Flag()
+        flag = flag._replace(public=self.public, note=self.note)
+        change(m, self.who, {(self.env, self.name): flag}, self.draft)
 
     def rest(self, c: Caller) -> Reply:
-        update = dict(op="update", kind="flag", key=self.name, public=self.public)
+        update = dict(op="update", kind="flag", key=self.name, public=self.public,
+                      description=self.note)
         return c.rest("POST", "txn", dict(changes=[update]), environment=self.env, **as_draft(self))
 
     def cli(self, c: Caller) -> Reply:
         return c.cli("flag", "set", self.name, environment=self.env, public=self.public,
-                     no_public=not self.public, draft=bool(self.draft))
+                     no_public=not self.public, description=self.note, draft=bool(self.draft))
 
 
-@promise(stored("values", prefixes=["flag/"]))
+@promise(lambda m: flags_of(m, "shop"), keys=["flag/"])
 def a_public_key_sees_only_public_flags(world: World, step: Any) -> None:
     for env, key in world.public_keys.items():
         found = world.rest.post("/ofrep/v1/evaluate/flags", dict(context=dict(targetingKey="ann")),

@@ -1,14 +1,15 @@
 """Rollbacks of a whole project and of a secret, and secrets in a transaction."""
-from model.operations.configs import as_draft
+from model.operations.configs import as_draft, restore
 from model.operations.secrets import OnSecret
-from model.rules import change, differing, switches_on, written
-from model.state import PROJECT_ENVIRONMENTS, PROJECTS, Skip, area_of, is_flag
+from model.rules import change, check_loads, check_schema_permission, differing, written
+from model.state import PROJECT_ENVIRONMENTS, area_of, existing
 from model.step import Step
 
 
 class ProjectRollback(Step):
     """Restores a project, or one of its environments, as it was some changes ago. 0 stands for
-    the first revision, which is older than the project."""
+    the first revision, which is older than the project. Root deletes a draft that has schemas at
+    once, so the model need not keep it."""
     project: str
     changes_ago: int
     env: str | None = None
@@ -17,32 +18,43 @@ class ProjectRollback(Step):
 
     @staticmethod
     def pick(d, api):
-        if d.area not in PROJECTS:
-            raise Skip
-        return dict(project=d.area, changes_ago=d.choice((1, 1, 2, 2, 5, 0)), draft=d.draft(),
+        return dict(project=d.project(), changes_ago=d.choice((1, 1, 2, 2, 5, 0)), draft=d.draft(),
                     env=d.choice((None, None, "dev", "prod")))
 
     def model(self, m):
         if not self.changes_ago:
             m.refuse(True, "the project did not exist yet")
             return
-        if self.changes_ago > len(m.past) - (0 if self.env else m.schemas_since):
-            raise Skip      # The model keeps no history of schemas.
-        if any(m.parents.get(env) != "default" for env in ("dev", "prod")):
-            raise Skip      # The project then reaches other environments.
-        old, covered = m.past[-self.changes_ago], [self.env] if self.env else PROJECT_ENVIRONMENTS
+        old = existing(m.past, -self.changes_ago)
+        covered = [self.env] if self.env else PROJECT_ENVIRONMENTS
         m.refuse(not all(m.may(self.who, "read", env, self.project + "/") for env in covered),
                  "permission")
-        writes = {(env, name): old.get((env, name)) for env, name in (*old, *m.values)
-                  if env in covered and area_of(name) == self.project}
-        for key, value in list(writes.items()):
-            now = m.values.get(key)
-            if is_flag(key[1]) and m.history[key][-1] is value:
-                del writes[key]
-            elif is_flag(key[1]) and now and not value and (
-                    now.off or switches_on(m, written(m, {key: None}))):
-                del writes[key]     # The flag is not deleted, so that it stays off.
-        change(m, self.who, differing(m, self.who, writes), self.draft)
+        before, schemas = m.copy(), self.restored_schemas(m)
+        for name, schema in schemas.items():
+            m.schemas[name] = schema
+            if not schema:
+                del m.schemas[name]
+            if not self.draft:
+                check_schema_permission(m, self.who, name)
+
+        def is_covered(key):
+            return key[0] in covered and area_of(key[1]) == self.project
+        restore(m, self, {key: old.values.get(key)
+                          for key in filter(is_covered, (*old.values, *m.values))}, is_covered)
+        if self.draft and schemas:
+            m.refuse(not m.may(self.who, "propose", "default", self.project + "/"), "permission")
+            m.schemas, m.drafts = before.schemas, before.drafts
+        elif len(m.past) > len(before.past):
+            m.past = (*m.past[:-1], m.past[-1]._replace(schemas=before.schemas))
+
+    def restored_schemas(self, m):
+        old = m.past[-self.changes_ago].schemas
+        return {name: old.get(name) for name in sorted({*old, *m.schemas}) if not self.env and
+                area_of(name) == self.project and old.get(name) != m.schemas.get(name)}
+
+    def accepted(self, world, reply):
+        if self.draft and self.restored_schemas(world.m):
+            world.root.delete(f"drafts/{world.new_draft(self.project, reply)}")
 
     def revision(self, c):
         return c.world.revisions[-self.changes_ago] if self.changes_ago else 1
@@ -70,10 +82,10 @@ class SecretRollback(OnSecret):
         m.refuse(self.version > len(versions), "no such version")
         if m.refusals:
             return
-        if not versions[self.version - 1]:
-            raise Skip      # The model does not tell a deleted version from a destroyed one.
-        if versions[self.version - 1] != versions[-1]:
-            self.store(m, (*versions, versions[self.version - 1]))
+        fields = versions[self.version - 1] or m.deleted.get((self.secret, self.version))
+        m.refuse(not fields, "destroyed")
+        if fields and fields != versions[-1]:
+            self.store(m, (*versions, fields))
 
     def rest(self, c):
         return self.ask_rest(c, "POST", action="rollback", to=self.version)
@@ -91,8 +103,7 @@ class SecretWithConfig(OnSecret):
 
     @staticmethod
     def pick(d, api):
-        if d.area not in PROJECTS:
-            raise Skip
+        d.project()
         return dict(secret=f"{d.area}/dev/db", key=f"{d.area}/url", value=f"both{d.number}",
                     field=d.choice(("password", "user")))
 
@@ -101,13 +112,10 @@ class SecretWithConfig(OnSecret):
         return "${secret:%s/@env/db#%s}" % (self.namespace, self.field)
 
     def model(self, m):
-        if m.rollout:
-            raise Skip
-        broken = m.unloadable()
+        before = m.copy()
         m.secrets[self.secret] = (*self.versions(m, "write"), {self.field: self.value})
         writes = {("dev", self.key): self.reference}
-        m.refuse(written(m, writes).unloadable() - broken, "reference")
-        m.doubt("${secret:" in repr({**m.values, **dict.fromkeys(writes)}), "a hidden reference")
+        check_loads(m, before, written(m, writes))
         change(m, self.who, differing(m, self.who, writes))
 
     def rest(self, c):

@@ -4,16 +4,18 @@ import json
 import time
 from typing import Any
 
-from model import rules
-from model.promises import read_keys
-from model.state import APPS, Rollout, Skip, area_of, as_text, is_flag
+from model import drafts, rules
+from model.excuses import Excuse
+from model.operations.configs import propose_one
+from model.operations.emergencies import review
+from model.state import APPS, Rollout, area_of, as_text, existing, is_flag, same
 from model.step import OPERATIONS, Step
-from model.world import Abandon, Violation
+from model.world import Abandon, Caller, Violation
 
 ROLLOUT_CHANGES_MAX = 120
-OPEN = ("open", "scheduled")
+OPEN = ("open", "scheduled", "failed")
 # These may have passed by the time for which a draft is scheduled.
-PASSING = ("quota", "schema", "size", "reference", "reference in a rollout", "being rolled out")
+PASSING = ("quota", "reference in a rollout", "being rolled out")
 # The first wave takes the canaries, and lasts until the step Next.
 PLAN = dict(waves=[dict(where=dict(tier="canary")), {}], bake_s=3600)
 
@@ -29,58 +31,18 @@ def pick_draft(d):
 
 
 def find(m, name, states=OPEN):
-    if name not in m.drafts or m.drafts[name].unreviewed:
-        raise Skip
-    draft = m.drafts[name]
-    (m.doubt if draft.state == "failed" else m.refuse)(draft.state not in states, draft.state)
+    draft = existing(m.drafts, name)
+    m.refuse(draft.state not in states, draft.state)
     return draft
 
 
-def check_publication(m, who, name):
+def publication(m, who, name):
+    """Returns what the draft writes, if it is published or rolled out now."""
     draft = find(m, name)
-    rules.check_permission(m, who, "publish", draft.writes)
-    rules.check_no_rollout(m, draft.writes)
-    rules.check_review(m, draft)
-    return draft
-
-
-def neighbors(m, name: str) -> dict:
-    """The other scheduled drafts that change one of the draft's keys."""
-    return {other: draft for other, draft in m.drafts.items() if other != name and
-            draft.state == "scheduled" and draft.writes.keys() & m.drafts[name].writes.keys()}
-
-
-def check_turn(m, name: str) -> None:
-    """A scheduled draft waits for the earlier ones, except for changes that have a conflict."""
-    own = m.drafts[name]
-    for other in neighbors(m, name).values():
-        if own.state == "scheduled" and other.turn < own.turn:
-            is_intact = all(m.history.get(key, ()) == past for key, past in other.history.items())
-            (m.refuse if is_intact else m.doubt)(True, "an earlier schedule")
-
-
-def move_may_harm(m, name: str) -> bool:
-    """In another order, a draft can find the value that it writes, or fail on a flag."""
-    own = m.drafts[name]
-    others = [x for other, x in m.drafts.items() if other != name and x.state == "scheduled"]
-    for key, value in own.writes.items() if own.state == "scheduled" and others else ():
-        values = [x.writes[key] for x in others if key in x.writes]
-        if is_flag(key[1]) or any([*values, value, m.values.get(key)].count(x) > 1 for x in values):
-            return True
-    return False
-
-
-def publish(m, name: str) -> None:
-    """The writes of a scheduled draft are no conflicts for those that are scheduled after it."""
-    own, before = m.drafts[name], dict(m.history)
-    m.write(own.writes)
-    for other, draft in neighbors(m, name).items() if own.state == "scheduled" else ():
-        followed = {key: m.history[key] for key in own.writes.keys() & draft.writes.keys()
-                    if draft.history[key] == before.get(key, ())}
-        if any(is_flag(key) for _, key in followed):
-            raise Skip      # Whether it may follow a switch depends on what its author knew.
-        m.drafts[other] = draft._replace(history=draft.history | followed)
-    m.drafts[name] = own._replace(state="published")
+    writes = drafts.check_publication(m, who, draft)
+    drafts.check_turn(m, draft)
+    m.refuse(not writes and not draft.scheduler, "it would change nothing")
+    return writes
 
 
 class OnDraft(Step):
@@ -94,7 +56,9 @@ class OnDraft(Step):
 
 
 class Approve(OnDraft):
-    weight, outdates = 3, False
+    weight = 3
+    sequels = ("EndUser", "EndUser", "EndUser", "Member", "Edit", "Publish", "Schedule",
+               "StartRollout")
 
     @staticmethod
     def is_urgent(m):
@@ -102,40 +66,34 @@ class Approve(OnDraft):
 
     @staticmethod
     def pick(d, api):
-        name = pick_draft(d)
-        if any(who == d.who() for who, _ in d.m.drafts[name].approvals):
-            raise Skip
-        return dict(of=name)
+        return dict(of=pick_draft(d))
 
     def model(self, m):
+        if existing(m.drafts, self.of).unreviewed:
+            review(m, self.who, self.of)
+            return
         draft = find(m, self.of)
-        if self.who not in m.users or draft.state == "failed":
-            raise Skip
-        is_author = self.who in draft.authors
-        may = all(m.may(self.who, "approve", *key) for key in draft.writes)
-        m.refuse(not may and not is_author, "permission")
-        _, changed, near = rules.affected(m, rules.written(m, draft.writes))
-        m.doubt(is_author or draft.epoch != m.epoch or not all(
-            m.may(self.who, "approve", *key) for key in changed | near if m.approvals_for(*key)),
-            "the approval may not count")
-        m.drafts[self.of] = draft._replace(
-            approvals=draft.approvals | {(self.who, m.users[self.who].life)})
+        drafts.check_reviewer(m, self.who, draft)
+        drafts.check_author(m, draft, draft.writes)
+        if self.who in draft.authors:
+            guarded, near = drafts.reviewed(m, draft.writes)
+            m.refuse(guarded, "its author" if self.who == draft.author else "its key's holder")
+            m.doubt(near, Excuse.GUARD_REACH)
+        if not m.refusals:
+            m.drafts[self.of] = draft._replace(
+                approvals=draft.approvals | {(self.who, m.users[self.who].life)})
 
 
 class Reject(OnDraft):
-    outdates = False
-
     @staticmethod
     def pick(d, api):
         return dict(of=pick_draft(d))
 
     def model(self, m):
         draft = find(m, self.of)
-        may = all(m.may(self.who, "approve", *key) for key in draft.writes)
-        # Whoever reviews a guarded value that the draft affects may reject it too.
-        (m.doubt if m.guards else m.refuse)(not may and self.who != draft.author, "permission")
-        m.doubt(draft.epoch != m.epoch or m.guards, "it may affect more than its keys")
-        m.drafts[self.of] = draft._replace(state="rejected")
+        if self.who != draft.author or not drafts.may_propose(m, draft):
+            drafts.check_reviewer(m, self.who, draft)
+        m.drafts[self.of] = draft._replace(state="rejected", scheduler=None)
 
 
 class Edit(OnDraft):
@@ -156,17 +114,17 @@ class Edit(OnDraft):
         return dict(of=name, key=key, env=env, value=d.value(key))
 
     def model(self, m):
-        old = find(m, self.of, (*OPEN, "rejected"))
-        if self.who not in m.users or old.writes == {(self.env, self.key): self.value}:
-            raise Skip
-        may = all(m.may(self.who, "approve", *key) for key in old.writes)
-        (m.doubt if m.guards else m.refuse)(not may and self.who != old.author, "permission")
-        m.doubt(m.guards or old.epoch != m.epoch, "it may affect more than its keys")
+        old, order = find(m, self.of, (*OPEN, "rejected")), list(m.drafts)
+        if self.who == old.author:
+            m.refuse(not drafts.may_propose(m, old), "permission")
+        else:
+            drafts.check_reviewer(m, self.who, old)
         value = rules.keep_type(m, self.who, self.env, self.key, self.value)
         del m.drafts[self.of]
-        rules.change(m, self.who, {(self.env, self.key): value}, self.of)
-        m.drafts[self.of] = m.drafts[self.of]._replace(
-            authors=old.authors | m.drafts[self.of].authors)
+        propose_one(m, self.who, (self.env, self.key), value, self.of, is_explicit=True)
+        new = m.drafts.get(self.of, old)
+        m.drafts[self.of] = new._replace(authors=old.authors | new.authors)
+        m.drafts = {name: m.drafts[name] for name in order}
 
     def body(self):
         return dict(changes=[dict(key=self.key, environment=self.env, value=self.value)])
@@ -186,16 +144,15 @@ class Publish(OnDraft):
         return dict(of=pick_draft(d))
 
     def model(self, m):
-        check_publication(m, self.who, self.of)
-        check_turn(m, self.of)
-        publish(m, self.of)
+        drafts.publish(m, self.of, publication(m, self.who, self.of))
 
 
 class Schedule(OnDraft):
-    """Schedules a draft for the far future, or else awaits its time. The step `meanwhile` comes
-    in between, and is one after which the draft must fail."""
+    """Schedules a draft for the far future, or else awaits its time. The step `meanwhile` is
+    sent in between, if it is certain to succeed and to make the draft fail."""
     soon: bool = False
     meanwhile: Step | None = None
+    weight, sequels = 1.5, ("Set", "FlagSet", "Switch", "Schedule")
 
     @staticmethod
     def pick(d, api):
@@ -208,32 +165,43 @@ class Schedule(OnDraft):
         return fields
 
     def model(self, m):
-        draft = check_publication(m, self.who, self.of)
-        draft = draft._replace(scheduler=self.who,
-                               turn=1 + max(other.turn for other in m.drafts.values()))
-        m.doubt(not self.soon and any(is_flag(key) for _, key in draft.writes) and
-                any(other.state == "scheduled" for other in m.drafts.values()),
-                "it may undo an earlier draft's switch")
-        m.doubt(any(is_flag(key) and (at, key) in other.writes for at, key in draft.writes
-                    for other in neighbors(m, self.of).values()), "a flag's edit may be lost")
-        m.doubt(move_may_harm(m, self.of), "it may harm another scheduled draft")
-        m.drafts[self.of] = draft._replace(state="scheduled")
-        if m.refusals and set(m.refusals) <= set(PASSING) and not self.meanwhile:
-            m.doubts, m.refusals = m.refusals, []
-            m.drafts[self.of] = draft._replace(state="failed" if self.soon else "scheduled")
-        elif self.meanwhile:
+        self.interferes = False
+        draft, trial = find(m, self.of), m.copy()
+        writes = drafts.check_publication(trial, self.who, draft)
+        earlier = [(key, value) for other, key, value in rules.scheduled(m)
+                   if other is not draft and not self.soon]
+        m.adopt(trial, without=PASSING)
+        m.refuse(not writes and not dict(earlier).keys() & draft.writes.keys() and
+                 not draft.scheduler, "it would change nothing")
+        drafts.check_flag_schedules(m, draft, self.soon)
+        names = m.related(draft.writes)
+        is_beside = any(name in names for other, (_, name), _ in rules.scheduled(m)
+                        if other is not draft)
+        m.doubt(draft.scheduler and is_beside, Excuse.SCHEDULE_ORDER)
+        if m.refusals == ["reference"] and not self.soon and any(
+                other.scheduler for other in m.drafts.values() if other is not draft):
+            m.skip(True, Excuse.SCHEDULE_ORDER if is_beside else Excuse.UNCHECKED_SCHEDULE)
+        m.drafts[self.of] = draft._replace(state="scheduled", scheduler=self.who,
+                                           turn=0 if self.soon else m.clock + 1)
+        if self.soon and not m.refusals:
+            self.await_time(m, writes, fails=bool(trial.refusals))
+
+    def await_time(self, m, writes, fails):
+        draft = m.drafts[self.of]
+        m.skip(rules.is_near_rollout(m, draft.writes) and (
+            not fails or m.rollout.draft and m.drafts[m.rollout.draft].scheduler),
+            Excuse.SCHEDULE_ORDER if fails else Excuse.ROLLED_OUT_NEIGHBOR)
+        if self.meanwhile and not m.rollout:
             later = self.meanwhile.predict(m)
             at_its_time = later.copy()
-            check_publication(at_its_time, self.who, self.of)
-            if (later.refusals or later.doubts or not at_its_time.refusals or m.rollout or
-                    set(m.refusals) & set(PASSING)):
-                raise Skip
+            drafts.check_publication(at_its_time, self.who, draft)
+            self.interferes = bool(at_its_time.refusals and not later.refusals + later.doubts)
+        if self.interferes:
             vars(m).update(vars(later), refusals=m.refusals, doubts=m.doubts)
-            m.drafts[self.of] = draft._replace(state="failed")
-        elif self.soon:
-            if set(m.doubts) - {rules.OUTDATED}:
-                raise Skip      # It could be accepted now, and then be published or fail.
-            publish(m, self.of)
+        if fails or self.interferes:
+            m.drafts[self.of] = draft._replace(state="failed", scheduler=None)
+        else:
+            drafts.publish(m, self.of, writes)
 
     def time(self):
         self.due = time.time() + (1 if self.soon else 86400)
@@ -246,16 +214,17 @@ class Schedule(OnDraft):
     def cli(self, c):
         return c.cli("draft", "schedule", c.world.drafts[self.of], self.time())
 
-    def send(self, world):
-        reply = super().send(world)
-        if reply.ok and self.meanwhile:
-            other = self.meanwhile.send(world)
+    def send(self, world, fault=None):
+        """It is spared the fault, which would use up the time."""
+        reply = (self.rest if self.api == "rest" else self.cli)(Caller(world, self.who))
+        if reply.ok and self.interferes:
+            other = getattr(self.meanwhile, self.meanwhile.api)(Caller(world, self.meanwhile.who))
             if other.ok:
                 self.meanwhile.accepted(world, other)
-        if time.time() > self.due and (self.meanwhile or not reply.ok):
+        if time.time() > self.due and (self.interferes or not reply.ok):
             raise Abandon("the machine was too slow to act before a scheduled time")
-        if reply.ok and self.meanwhile and not other.ok:
-            raise Violation("allowed_is_accepted", other.text)
+        if reply.ok and self.interferes and not other.ok:
+            raise Violation("refused without a reason", other.text)
         return reply
 
     def accepted(self, world, reply):
@@ -263,12 +232,13 @@ class Schedule(OnDraft):
         def is_due():
             return any(key.startswith("confman/draft-due/") and
                        int(key.rsplit("/", 1)[1]) == world.drafts[self.of]
-                       for key in read_keys(world)[1])
+                       for key in world.read_keys())
         world.until("the draft's time", lambda: not self.soon or not is_due(), extra_seconds=3)
 
 
 class StartRollout(Step):
-    """Rolls out a value, or a draft."""
+    """Rolls out a value, or a draft. The model follows one rollout at a time, of configs that
+    change for a canary. Any other is sent as a dry run, which must give the same answer."""
     key: str = ""
     env: str = ""
     value: Any = None
@@ -283,52 +253,59 @@ class StartRollout(Step):
         return dict(key=key, env=d.env(), value=d.value(key))
 
     def model(self, m):
-        if m.rollout:
-            raise Skip      # It would only wait for the running one.
+        trial = m.copy()
         if self.of:
-            writes = check_publication(m, self.who, self.of).writes
-            if m.drafts[self.of].state == "scheduled":
-                raise Skip      # Later schedules would wait for the rollout, and follow it.
-            m.refuse(len(writes) > ROLLOUT_CHANGES_MAX, "too many changes")
-            m.drafts[self.of] = m.drafts[self.of]._replace(state="rolling")
+            writes = publication(trial, self.who, self.of)
+            trial.refuse(not writes, "it would change nothing")
         else:
+            key = self.env, self.key
             value = self.value if self.api == "rest" else as_text(self.value)
-            writes = {(self.env, self.key): rules.keep_type(m, self.who, self.env, self.key, value)}
-            trial = m.copy()
+            writes = {key: rules.keep_type(trial, self.who, *key, value)}
+            trial.refuse(same(writes[key], m.values.get(key)), "it would change nothing")
             rules.change(trial, self.who, writes)
-            m.refusals += trial.refusals
-            m.doubts += trial.doubts
-        before = m.copy()
-        m.rollout = Rollout(self.who, writes, self.of, m.epoch + 1)
-        if any(is_flag(name) for _, name in writes) or m.refusals == ["quota"]:
-            raise Skip      # A flag's waves select users, and quotas count at the last wave.
-        if not m.refusals and all(m.view(app) == before.view(app) for app in APPS if app.canary):
-            raise Skip
+        m.adopt(trial, without=("quota",))      # It counts at the last wave.
+        m.refuse(len(writes) > ROLLOUT_CHANGES_MAX, "too many changes")
+        flags = {key: (m.values.get(key), new) for key, new in writes.items() if is_flag(key[1])}
+        m.refuse(not all(old and new and old.public == new.public for old, new in flags.values()),
+                 "it would create or delete a flag, or change its public mark")
+        life = m.users[self.who].life if self.who in m.users else 0
+        started = m.copy()
+        started.rollout = Rollout(self.who, writes, self.of, life)
+        canaries = [app for app in APPS if not m.refusals and started.is_in_rollout(app)]
+        m.refuse(len(flags) < len(writes) and not m.refusals and not canaries, "no canary")
+        self.only_tries = bool(m.rollout or flags or canaries and all(
+            started.view(app) == m.view(app) for app in canaries))
+        if not self.only_tries:
+            m.rollout = started.rollout
+            if self.of:
+                m.drafts[self.of] = m.drafts[self.of]._replace(state="rolling")
 
     def rest(self, c):
+        c.dry_run = self.only_tries
         if self.of:
             return c.rest("POST", "rollouts", dict(PLAN, draft=c.world.drafts[self.of]))
         changes = [dict(key=self.key, value=self.value)]
         return c.rest("POST", "rollouts", dict(PLAN, changes=changes), environment=self.env)
 
     def cli(self, c):
+        c.dry_run = self.only_tries
         what = (("--draft", c.world.drafts[self.of]) if self.of else
                 (self.key, as_text(self.value), "--environment", self.env))
         return c.cli("rollout", "start", *what, waves="tier=canary,all", bake="1h")
 
     def accepted(self, world, reply):
-        world.rollout = world.root.get("rollouts")["items"][0]["id"]
+        if not self.only_tries:
+            name = self.key or next(iter(world.m.drafts[self.of].writes))[1]
+            world.rollout = world.reader(area_of(name)).get("rollouts")["items"][0]["id"]
 
 
 class OnRollout(Step):
-    outdates = False
+    """Without a running rollout, it names the last one."""
 
-    def running(self, m, verb):
-        if not m.rollout:
-            raise Skip
-        may = all(m.may(self.who, verb, *key) for key in m.rollout.writes)
-        (m.doubt if self.who == m.rollout.starter else m.refuse)(not may, "permission")
-        return m.rollout
+    @staticmethod
+    def pick_steerer(d, api):
+        d.area = area_of(d.one(d.m.rollout.writes if d.m.rollout else d.m.aborted)[1])
+        return {}
 
     def rest(self, c):
         return c.rest("POST", f"rollouts/{c.world.rollout}:{type(self).__name__.lower()}", {})
@@ -337,30 +314,28 @@ class OnRollout(Step):
         return c.cli("rollout", type(self).__name__.lower(), c.world.rollout)
 
 
-def pick_steerer(d, api):
-    if not d.m.rollout:
-        raise Skip
-    d.area = area_of(next(iter(d.m.rollout.writes))[1])
-    return {}
-
-
 class Next(OnRollout):
     """Starts the last wave, and ends it. If the values cannot be stored, root aborts."""
-    weight, outdates, pick = 4, True, staticmethod(pick_steerer)
+    weight, pick = 4, staticmethod(OnRollout.pick_steerer)
 
     def model(self, m):
-        rollout = self.running(m, "approve")
-        m.doubt(rollout.epoch != m.epoch or m.guards, "it may rely on something that has changed")
-        m.rollout = rollout._replace(reaches_all=True)
-        verdict = rules.judge_last_wave(m)
-        if verdict.doubts and not verdict.refusals:
-            raise Skip
+        m.refuse(not m.rollout, "it has ended")
+        if m.rollout:
+            m.refuse(False in drafts.may_approve(m, self.who, m.rollout.writes), "permission")
+            m.rollout = m.rollout._replace(reaches_all=True)
+            verdict = drafts.judge_last_wave(m)
+            for excuse in () if verdict.refusals or m.refusals else verdict.doubts:
+                m.skip(True, excuse)
+            m.doubt(verdict.refusals, Excuse.HELD_ROLLOUT)
+            m.doubt(m.rollout.draft and drafts.has_new_context(m, m.drafts[m.rollout.draft]),
+                    Excuse.CHANGED_EFFECT)
 
     def accepted(self, world, reply):
         path = f"rollouts/{world.rollout}"
+        reader = world.reader(area_of(next(iter(world.m.rollout.writes))[1]))
 
         def has_ended():
-            rollout = world.root.get(path)
+            rollout = reader.get(path)
             verb = "abort" if rollout.get("gate") == "write" else "next"
             world.root.ask("POST", f"{path}:{verb}", {})
             return rollout["state"] in ("done", "undone")
@@ -368,8 +343,14 @@ class Next(OnRollout):
 
 
 class Abort(OnRollout):
-    weight, pick = 2, staticmethod(pick_steerer)
+    weight, pick = 2, staticmethod(OnRollout.pick_steerer)
 
     def model(self, m):
-        self.running(m, "steer")
-        m.end_rollout(done=False)
+        m.refuse(not m.rollout, "it has ended")
+        if m.rollout:
+            verb = "publish" if m.rollout.draft else "write"
+            if not any(m.may(self.who, verb, *key) for key in m.rollout.writes):
+                near = drafts.reviewed(m, m.rollout.writes)[1]
+                m.refuse(True not in drafts.may_approve(m, self.who, near), "permission")
+                m.doubt(True, Excuse.PARTIAL_REVIEWER)
+            m.end_rollout(done=False)

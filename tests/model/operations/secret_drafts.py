@@ -1,11 +1,12 @@
 """A secret that is proposed in a draft."""
 from model.operations.secrets import OnSecret
-from model.state import Skip, area_of
+from model.state import area_of
 from model.world import Violation, expect_equal
 
 
 class SecretPropose(OnSecret):
-    """Root then publishes the draft if `publishes` is set, and deletes it."""
+    """Root then publishes the draft if `publishes` is set and it has enough reviewers, and
+    deletes it."""
     fields: dict
     publishes: bool = False
 
@@ -30,10 +31,8 @@ class SecretPropose(OnSecret):
                           if m.may(who, "write", "secret", self.secret)][:self.needed]
         trial = m.copy()
         self.store(trial, (*m.secrets.get(self.secret, ()), self.fields))
-        m.refusals, m.doubts = trial.refusals, trial.doubts
-        if self.publishes and (len(self.reviewers) < self.needed or m.doubts):
-            raise Skip
-        if self.publishes:
+        m.adopt(trial)
+        if self.publishes and len(self.reviewers) == self.needed:
             m.secrets = trial.secrets
 
     def rest(self, c):
@@ -49,7 +48,7 @@ class SecretPropose(OnSecret):
         expect_equal("the needed approvals", reply.json["approvals"]["needed"], self.needed)
         if any(value in reply.text for value in self.fields.values()):
             raise Violation("a draft shows no secret", reply.text)
-        if self.publishes:
+        if self.publishes and len(self.reviewers) == self.needed:
             for who in self.reviewers:
                 world.rest.post(path + ":approve", {}, token=world.tokens[who])
             world.root.post(path + ":publish", {})

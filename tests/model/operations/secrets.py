@@ -1,6 +1,5 @@
 """Operations on secrets, which are named NAMESPACE/PATH."""
 from model.rules import check_loads
-from model.state import Skip
 from model.step import Step
 from model.world import expect_equal
 
@@ -20,17 +19,17 @@ class OnSecret(Step):
     def path(self):
         return self.secret.split("/", 1)[1]
 
-    def versions(self, m, verb):
-        m.refuse(not m.may(self.who, verb, "secret", self.secret),
-                 "deny" if m.is_denied(self.who, self.secret) else "permission")
+    def versions(self, m, verb, in_data=True):
+        m.refuse(not any(m.allows(role, verb, "secret", self.secret) for role in m.roles(self.who)),
+                 "permission")
+        # The policies deny data/, and Vault's API has other paths for some operations.
+        m.refuse(m.is_denied(self.who, self.secret) and (self.api != "vault" or in_data), "deny")
         return m.secrets.get(self.secret, ())
 
     def store(self, m, versions):
         before = m.copy()
         m.secrets[self.secret] = versions
         check_loads(m, before, m)
-        lost = (before.secrets.get(self.secret, (None,))[-1] or {}).keys() - (versions[-1] or {})
-        m.doubt(lost and "${secret:" in repr((m.values, m.rollout)), "a hidden reference")
 
     def ask_rest(self, c, method, body=None, **query):
         return c.rest(method, "secrets/" + self.path, body, namespace=self.namespace, **query)
@@ -105,14 +104,15 @@ class SecretDelete(OnSecret):
         return dict(secret=d.secret(), whole=d.chance(0.3))
 
     def model(self, m):
-        versions = self.versions(m, "write")
-        if not versions or not versions[-1]:
-            raise Skip
-        if self.whole and m.is_denied(self.who, self.secret):
-            raise Skip      # A policy names metadata/ apart from data/.
-        self.store(m, (*versions[:-1], None))
-        if self.whole:
+        versions = self.versions(m, "write", in_data=not self.whole)
+        is_there = versions and (self.whole or versions[-1])
+        m.refuse(not is_there and self.api != "vault", "no such secret")    # Vault ignores it.
+        if versions and versions[-1]:
+            m.deleted[self.secret, len(versions)] = versions[-1]
+            self.store(m, (*versions[:-1], None))
+        if versions and self.whole:
             del m.secrets[self.secret]
+            m.deleted = {key: fields for key, fields in m.deleted.items() if key[0] != self.secret}
 
     def rest(self, c):
         return self.ask_rest(c, "DELETE", all=self.whole)
@@ -125,25 +125,24 @@ class SecretDelete(OnSecret):
 
 
 class SecretDestroy(OnSecret):
-    """Destroys the newest version, or names one that does not exist."""
+    """Destroys a version, or names one that does not exist."""
     version: int
     weight = 0.5
 
     @staticmethod
     def pick(d, api):
         secret = d.secret()
-        return dict(secret=secret, version=len(d.m.secrets.get(secret, ())) + d.choice((0, 5)))
+        return dict(secret=secret,
+                    version=max(len(d.m.secrets.get(secret, ())) + d.choice((0, 0, -1, 5)), 1))
 
     def model(self, m):
-        versions = self.versions(m, "write")
-        exists = self.version == len(versions)
-        # A policy names destroy/ apart from data/, and Vault ignores an unknown version.
-        if (not versions or not versions[-1] or self.version < len(versions) or
-                m.is_denied(self.who, self.secret) or self.api == "vault" and not exists):
-            raise Skip
-        m.refuse(not exists, "no such version")
+        versions = list(self.versions(m, "write", in_data=False))
+        exists = 0 < self.version <= len(versions) and (
+            m.deleted.pop((self.secret, self.version), None) or versions[self.version - 1])
+        m.refuse(not exists and self.api != "vault", "no such version")     # Vault ignores it.
         if exists:
-            self.store(m, (*versions[:-1], None))
+            versions[self.version - 1] = None
+            self.store(m, tuple(versions))
 
     def rest(self, c):
         return self.ask_rest(c, "POST", action="destroy", versions=self.version)
@@ -156,8 +155,6 @@ class SecretDestroy(OnSecret):
 
 
 class Reveal(OnSecret):
-    outdates = False
-
     @staticmethod
     def pick(d, api):
         return dict(secret=d.secret())

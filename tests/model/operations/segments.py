@@ -18,7 +18,10 @@ class SegmentSet(Step):
         check_permission(m, self.who, "write", [(self.env, self.name)])
         heirs = [env for env in m.parents if self.env in m.chain(env)]
         m.refuse(any(m.approvals_for(env, self.name) for env in heirs), "review")
-        m.doubt(m.quotas or m.guards, "a quota or a guard may cover it")
+        m.refuse(any("max_value_bytes" in guard for env in heirs
+                     for guard in m.guards_of(env, self.name)), "size")
+        m.refuse(any(self.name.startswith(prefix) and m.usage(prefix) >= quota["max_keys"]
+                     for prefix, quota in m.quotas.items() if quota.get("max_keys")), "quota")
 
     def rest(self, c):
         update = dict(op="update", kind="segment", key=self.name, users=["ann"])

@@ -2,8 +2,9 @@
 field stays, and None, which is JSON's null, clears it."""
 import json
 
-from model.rules import check_content
-from model.state import PROJECTS, SCHEMAS, UNKNOWN, Skip, area_of
+from model.excuses import Excuse
+from model.rules import check_content, check_schema_permission
+from model.state import PROJECTS, SCHEMAS, UNKNOWN, area_of
 from model.step import Step
 
 
@@ -30,13 +31,12 @@ class Schema(Step):
                     schema=None if name in d.m.schemas else schema)
 
     def model(self, m):
-        m.refuse(not m.roles(self.who) & {"root", "owner@" + area_of(self.name)}, "permission")
+        check_schema_permission(m, self.who, self.name)
         m.refuse("*" in self.name, "wildcard")
-        m.doubt(m.guards and self.who != "root", "root's guard also protects the schema")
         if self.schema:
             m.schemas[self.name] = self.schema
-        elif not m.schemas.pop(self.name, None):
-            raise Skip
+        else:
+            m.refuse(not m.schemas.pop(self.name, None), "no such schema")
 
     def rest(self, c):
         return c.rest("PUT" if self.schema else "DELETE", "schemas/" + self.name,
@@ -71,8 +71,8 @@ class Guard(Step):
         if self.fields:
             m.refuse(UNKNOWN in self.fields.get("environments", ()), "unknown environment")
             m.guards[self.name] = merged(m.guards.get(self.name, {}), self.fields)
-        elif m.guards.pop(self.name, None) is None:
-            raise Skip
+        else:
+            m.refuse(m.guards.pop(self.name, None) is None, "no such guard")
 
     def rest(self, c):
         return c.rest("PUT" if self.fields else "DELETE", "guards/" + self.name, self.fields)
@@ -117,12 +117,10 @@ class Quota(Step):
 
     def model(self, m):
         m.refuse(self.who != "root", "permission")
-        if self.fields == dict(max_keys=0):
-            raise Skip
         if self.fields:
             m.quotas[self.prefix] = merged(m.quotas.get(self.prefix, {}), self.fields)
-        elif not m.quotas.pop(self.prefix, None):
-            raise Skip
+        else:
+            m.refuse(not m.quotas.pop(self.prefix, None), "no such quota")
 
     def rest(self, c):
         return c.rest("PUT" if self.fields else "DELETE", "quotas/prefix/" + self.prefix,
@@ -177,7 +175,9 @@ class Environment(Step):
         m.parents["qa"] = self.fields.get("parent", m.parents["qa"])
         guarded, near = check_content(m, before, m)
         m.refuse(guarded, "review")
-        m.doubt(near or m.guards or m.rollout, "review")
+        m.doubt(near, Excuse.GUARD_REACH)
+        m.doubt(m.rollout and m.parents != before.parents and any(
+            area_of(name) == "misc" for _, name in m.rollout.writes), Excuse.ROLLED_OUT_NEIGHBOR)
 
     def rest(self, c):
         return c.rest("PUT", "environments/qa", self.fields)

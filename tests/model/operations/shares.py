@@ -2,7 +2,8 @@
 from typing import Any
 
 from lib.http_client import b64
-from model.state import PROJECTS, Skip, State
+from model.excuses import Excuse
+from model.state import PROJECTS, State
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -16,8 +17,7 @@ class Share(Step):
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
-        if d.area not in PROJECTS:
-            raise Skip
+        d.project()
         if d.chance(0.5):
             return dict(project=d.area, kind="secret", name=d.choice(("db", "db", "d")))
         return dict(project=d.area, kind="config", name=d.key())
@@ -30,11 +30,14 @@ class Share(Step):
         m.refuse(not m.roles(self.who) & {"root", "owner@" + self.project}, "not an owner")
         if self.kind == "secret":
             m.refuse(self.name != "db", "no such object")
-            m.doubt(f"{self.project}/dev/db" not in m.secrets, "it may be removed")
+            m.refuse(not any(name.startswith(self.project + "/") for name in m.secrets),
+                     "no such object")
             return
         values = [value for (env, name), value in m.values.items() if name == self.name]
         m.refuse(not values, "no such object")
-        m.doubt("${" in repr(values), "it may refer to what is not shared")
+        m.refuse(any("${" in str(m.effective(env, self.name)) for env in ("dev", "prod")),
+                 "it refers to what is not shared")
+        m.doubt("${" in repr(values), Excuse.SHARED_REFERENCE)
 
     def rest(self, c: Caller) -> Reply:
         return c.rest("POST", f"projects/{self.project}/shares",

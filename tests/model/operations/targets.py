@@ -1,7 +1,7 @@
 """A project's targets of notifications."""
 from typing import Any
 
-from model.state import PROJECTS, Skip, State
+from model.state import PROJECTS, State
 from model.step import Step
 from model.world import Caller, Reply, World, expect_equal
 
@@ -10,13 +10,11 @@ class AddTarget(Step):
     """Its author tests and removes it at once, so the model need not keep it."""
     project: str
     permitted: bool = True
-    weight, outdates, previews = 0.5, False, True
+    weight, previews = 0.5, True
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
-        if d.area not in PROJECTS:
-            raise Skip
-        return dict(project=d.area, permitted=d.chance(0.8))
+        return dict(project=d.project(), permitted=d.chance(0.8))
 
     def model(self, m: State) -> None:
         m.refuse(not m.roles(self.who) & {"root", "owner@" + self.project}, "permission")

@@ -4,8 +4,9 @@ from model.step import Step
 
 
 class Wait(Step):
-    """Awaits the programs under `confman run`. Every seed ends with it."""
-    weight, outdates = 0.5, False
+    """Awaits the programs under `confman run`. Then all promises are checked. Every seed ends
+    with it."""
+    weight = 0.5
 
     @staticmethod
     def pick(d, api):
@@ -23,5 +24,5 @@ class Wait(Step):
                 world.converge("what runs", lambda: {app.name: running.seen[-1]},
                                {app.name: running.form_of(world.m.view(app))}, world.patience)
             if app.kind == "reload":
-                world.converge("the deliveries", lambda: reported_states(world).get(app.name),
-                               expected_state(world, app))
+                world.converge("the deliveries", lambda: reported_states(world, app.area).get(
+                    app.name), expected_state(world, app))

@@ -1,5 +1,5 @@
-"""Builds the server with each bug of the table `mutants`, and plays seeds of tests/model until one
-fails. Prints how many seeds that took.
+"""Builds the server with each bug of the table `mutants`. The model must find it by the script of
+its name in scripts/, or else by one of the first seeds.
 
     mutants.py [NAME...]      MODE names the build whose objects are used (default: quick)
 """
@@ -9,39 +9,49 @@ import pathlib
 import sys
 import tempfile
 
-from model.run import play_seed
+from model.player import Setup, play, play_seed
+from model.step import parse
 from sim.mutant_table import read_table
 from sim.pipeline.mutants import SERVER, build, link_command
 
-SEEDS = 100
-PATIENCE_SECONDS = 20
+SEEDS = 10
+SCRIPTS = pathlib.Path(__file__).parent / "scripts"
+PATIENCE_SECONDS = 20   # for a mutant, which may never do what is awaited
 
 
-def first_failure(binary, seeds):
+def failure(binary, source, setup):
+    """Plays a script or a seed. Returns what went wrong, or an empty text."""
     os.environ.update(CONFMAN_BIN=binary, CONFMAN_SPARSE_LOG="1")
-    for seed in seeds:
-        result = play_seed(seed, patience=PATIENCE_SECONDS)
-        if result.violation:
-            return seed, f"{result.lines[-1][0]}: {result.violation}".splitlines()[0][:160]
-    return None, ""
+    result = (play_seed(source, setup=setup) if isinstance(source, int) else
+              play(lambda _: parse(source.read_text()), setup))
+    return result.violation and f"{result.lines[-1][0]}: {result.violation}".splitlines()[0][:200]
 
 
 def try_mutant(mutant, link):
     """Returns whether it was found, and how."""
     with tempfile.TemporaryDirectory() as work:
-        seed, seen = first_failure(build(mutant, link, pathlib.Path(work)), range(1, SEEDS + 1))
-    if seed is None:
-        return False, f"NOT FOUND in {SEEDS} seeds"
-    if first_failure(SERVER, [seed])[0]:
-        return False, f"NOT TRIED: seed {seed} fails without it"
-    return True, f"found by seed {seed}: {seen}"
+        binary = build(mutant, link, pathlib.Path(work))
+        for source in (*SCRIPTS.glob(mutant.name), *range(1, SEEDS + 1)):
+            if seen := failure(binary, source, Setup(PATIENCE_SECONDS)):
+                name = f"seed {source}" if isinstance(source, int) else "its script"
+                if failure(SERVER, source, Setup()):
+                    return False, f"NOT TRIED: {name} fails without it"
+                return True, f"found by {name}: {seen}"
+    return False, f"NOT FOUND in {SEEDS} seeds"
+
+
+def report(mutant, link):
+    try:
+        return try_mutant(mutant, link)
+    except (Exception, SystemExit) as e:    # The other mutants are still tried.
+        return False, f"NOT TRIED: {e}"
 
 
 def main():
     table = [m for m in read_table("model") if m.name in sys.argv[1:] or not sys.argv[1:]]
     link, caught = link_command() if table else [], 0
     with concurrent.futures.ProcessPoolExecutor((os.cpu_count() or 1) + 1) as pool:
-        for mutant, (found, text) in zip(table, pool.map(try_mutant, table, [link] * len(table))):
+        for mutant, (found, text) in zip(table, pool.map(report, table, [link] * len(table))):
             print(f"{mutant.name:28} {text}", flush=True)
             caught += found
     print(f"{caught} passed, {len(table) - caught} failed")
