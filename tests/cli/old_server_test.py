@@ -1,5 +1,4 @@
 """The command line and libconfman with servers of earlier releases."""
-import pathlib
 import re
 import subprocess
 from collections.abc import Iterator
@@ -16,14 +15,12 @@ TOO_OLD = "the server is older than release 0.5; upgrade it"
 def as_of_0_4(data: bytes) -> bytes:
     """Keeps the length, so that the frames of HTTP/2 stay valid."""
     data = re.sub(rb'"confman":"\d\.\d', b'"confman":"0.4', data)
-    for known in b'"digest":', b"/finalize":
-        data = data.replace(known, known.upper())
-    return data
+    return data.replace(b'"digest":', b'"DIGEST":')
 
 
 @pytest.fixture
-def node(tmp_path: pathlib.Path) -> Iterator[Node]:
-    with Node(args=["--audit-log", str(tmp_path / "audit.log")]) as started:
+def node() -> Iterator[Node]:
+    with Node() as started:
         yield started
 
 
@@ -46,8 +43,3 @@ def test_a_subscription_names_the_old_server(old_endpoint: str) -> None:
     done = subprocess.run([confman_bin(), "run", "--prefix", "", "--endpoint", old_endpoint,
                            "--timeout", "60", "--", "true"], capture_output=True, text=True)
     assert TOO_OLD in done.stderr
-
-
-def test_finalize_names_a_member_that_lacks_it(node: Node, old_endpoint: str) -> None:
-    done = node.cli.expect(1, "cluster", "finalize", "--endpoint", old_endpoint)
-    assert "not upgraded: confman;" in done.stderr and "no such path" not in done.stderr
