@@ -163,9 +163,7 @@ class Reporter {
     try {
       this.#readAnswer(decode(reply));
     } catch (error) {
-      const isOld = reply.status === 404 && Object(error).code === "not_found";
-      this.#warn(this.#onError, undefined,
-        isOld ? "the server is older than release 0.5; upgrade it" : messageOf(error));
+      this.#warn(this.#onError, undefined, messageOf(error));
     }
     const early = this.#early ?? [];
     this.#early = undefined;

@@ -23,7 +23,7 @@ const { parseJson } = require("./values");
  * @property {() => Promise<void>} [finish] is awaited when the stream closes
  */
 
-const TOO_OLD = "the server is older than release 0.4; upgrade it";
+const TOO_OLD = "the server is older than release 0.5; upgrade it";
 const RENEWED = new Error("the token was renewed");
 const REFUSED_RETRY_MS = 5000;
 
@@ -302,10 +302,6 @@ class Stream {
     this.authorization = request.authorization;
     if (response.statusCode === 200) return response.setEncoding("utf8");
     const reply = await readReply(response);
-    if (digest && reply.status === 400) { // a member of release 0.4 does not know the parameter
-      this.digest = undefined;
-      return this.subscribe(endpoint, signal);
-    }
     if (/unknown query parameter|topic must be/.test(reply.body)) throw new Error(TOO_OLD);
     decode(reply);
     throw new Error(`unexpected status ${reply.status}`);
@@ -316,7 +312,7 @@ class Stream {
   async receive(endpoint, message, limits) {
     const { subscriber } = this;
     if (message.type === "welcome") {
-      if (!message.restart) throw new Error(TOO_OLD);
+      if (!message.digest) throw new Error(TOO_OLD);
       this.cluster.project = this.cluster.settings.project || (message.project ?? "");
       if (message.ping_ms > 0) limits.subscribed = Math.min(2 * message.ping_ms, 2 ** 31 - 1);
       this.mailbox = { endpoint, path: `/v1/subscribe/${encodeURIComponent(message.stream)}` };

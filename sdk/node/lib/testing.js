@@ -45,7 +45,7 @@ class Feed {
       this.wake();
     });
     this.send(stringifyJson({ type: "welcome", stream: "s", resolve: true, restart: true,
-      flags: true, ping_ms: 2 ** 30 }));
+      flags: true, digest: true, ping_ms: 2 ** 30 }));
   }
 
   /** @param {string} text */

@@ -123,15 +123,15 @@ test("the writes of a large file are combined, and the last follows without a cl
   assert.deepEqual(written, [0, 100]);
 });
 
-test("the digest is sent until a member refuses it", async (t) => {
+test("the digest is sent after a reconnect", async (t) => {
   const digests = [];
-  const intercept = ({ method, url }, response) => {
-    if (method !== "GET") return false;
-    return digests.push(url.includes("digest=d1")) === 2 && response.writeHead(400).end();
+  const intercept = ({ method, url }) => {
+    if (method === "GET") digests.push(url.includes("digest=d1"));
+    return false;
   };
   const script = await scripted(t, { ...view(1, { "app/n": 1 }), digest: "d1" }, { intercept });
   (await script.client.on("error", assert.fail).load("app/")).on("change", assert.fail);
   script.send({ type: "goodbye" });
   for (let i = 0; i < 2; i++) await script.nextPost();
-  assert.deepEqual(digests, [false, true, false]);
+  assert.deepEqual(digests, [false, true]);
 });

@@ -61,10 +61,10 @@ test("a client tracks booleans, and warns of too many early outcomes", async (t)
   assert.deepEqual(cells, [[0, 1000, 250, 250]]);
 });
 
-test("an old server is named", async (t) => {
-  const { client } = await reporting(t, 404, { code: "not_found" });
+test("a refusal is reported", async (t) => {
+  const { client } = await reporting(t, 403, { detail: "no grant" });
   (await client.flags()).track("load", {}, 1);
-  assert.match((await once(client, "error"))[0].message, /older than release 0\.5/);
+  assert.match((await once(client, "error"))[0].message, /no grant/);
 });
 
 test("the double records outcomes", async () => {

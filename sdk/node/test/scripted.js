@@ -34,7 +34,7 @@ async function scripted(t, first, changes = {}) {
     }
     script.send = (message) => response.write(`data: ${JSON.stringify(message)}\n\n`);
     script.subscriptions.push(request);
-    script.send({ type: "welcome", stream: "s", restart: true, ping_ms: 30000, ...welcome });
+    script.send({ type: "welcome", stream: "s", digest: true, ping_ms: 30000, ...welcome });
     script.send({ type: "of a later release" });
     script.send(first);
   });

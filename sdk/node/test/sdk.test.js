@@ -300,7 +300,7 @@ test("a server that is too old is reported", async (t) => {
   const welcome = {};
   const script = await scripted(t, view(1, { "app/n": 1 }), { welcome });
   const config = await script.client.load("app/");
-  welcome.restart = false;
+  welcome.digest = false;
   script.subscriptions[0].destroy();
-  assert.match((await once(config, "error"))[0].message, /older than release 0\.4/);
+  assert.match((await once(config, "error"))[0].message, /older than release 0\.5/);
 });

@@ -49,7 +49,7 @@ class ConfigTest(Case):
         self.assertEqual(repr(seen), "[{'n': 1}, {'n': True}]")
 
     def test_reconnects_and_says_what_it_runs(self):
-        self.serve(307, [{**WELCOME, "restart": False}], [WELCOME, {"type": "goodbye"}],
+        self.serve(307, [{**WELCOME, "digest": False}], [WELCOME, {"type": "goodbye"}],
                    [WELCOME, view(1, n=1), {"type": "error", "detail": "sealed"}],
                    [{**WELCOME, "ping_ms": 10}], [WELCOME, view(2, m=2)])
         with mock.patch("random.uniform", return_value=0):
@@ -113,9 +113,9 @@ class ConfigTest(Case):
 
     def test_server_that_is_too_old_is_reported(self):
         self.serve([WELCOME, view(1, n=1), {"type": "goodbye"}],
-                   [{**WELCOME, "restart": False}, view(2, n=2)])
+                   [{**WELCOME, "digest": False}, view(2, n=2)])
         config = self.client.config("app/", dict, on_error=self.errors.put)
-        self.assertIn("is older than release 0.4", str(self.errors.get(timeout=SECONDS)))
+        self.assertIn("is older than release 0.5", str(self.errors.get(timeout=SECONDS)))
         self.assertEqual(config.value, {"n": 1})
 
     def test_coroutines_that_nobody_would_await_are_refused(self):

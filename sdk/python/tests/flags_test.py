@@ -123,7 +123,7 @@ class FlagsTest(Case):
         self.server.refusal = b'{"detail": "topic must be drafts, deliveries or services"}'
         self.serve(*[400] * 100)
         loaded = self.enterContext(confman.Client(timeout=1)).flags(on_error=self.errors.put)
-        while "is older than release 0.4" not in str(self.errors.get(timeout=SECONDS)):
+        while "is older than release 0.5" not in str(self.errors.get(timeout=SECONDS)):
             pass
         self.assertEqual(loaded.evaluate("a").error_code, "PROVIDER_NOT_READY")
 

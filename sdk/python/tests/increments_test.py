@@ -136,14 +136,13 @@ class IncrementsTest(Case):
             while '"last"' not in self.errors.get(timeout=SECONDS):
                 pass
 
-    def test_digest_is_sent_until_a_member_refuses_it(self):
+    def test_digest_is_sent_after_a_reconnect(self):
         goodbye = {"type": "goodbye"}
         self.serve([WELCOME, {**view(1, n=1), "digest": "d1"}, goodbye],
-                   [WELCOME, {**view(2, False), "digest": "d1"}, goodbye], 400,
+                   [WELCOME, {**view(2, False), "digest": "d1"}, goodbye],
                    [WELCOME, view(3, n=1)])
         seen = []
         config = self.client.config("app/", dict, on_change=seen.append, on_error=self.errors.put)
         self.assertEqual([ack["revision"] for ack in self.posts(3)], [1, 2, 3])
-        self.assertEqual(["digest=d1" in path for path, _ in self.requests(4)],
-                         [False, True, True, False])
+        self.assertEqual(["digest=d1" in path for path, _ in self.requests(3)], [False, True, True])
         self.assertEqual((seen, config.revision, self.errors.empty()), ([{"n": 1}], 3, True))

@@ -95,10 +95,10 @@ class OutcomesTest(Case):
             self.flags.track(*outcome)
             self.assertIn("cannot track", str(self.errors.get_nowait()))
 
-    def test_old_server_is_named_once(self):
-        self.server.post_status, self.server.post_body = 404, b'{"code": "not_found"}'
+    def test_refusal_is_reported_once(self):
+        self.server.post_status, self.server.post_body = 403, b'{"detail": "no grant"}'
         self.flags.track("load", {}, 1)
-        self.assertIn("older than release 0.5", str(self.errors.get(timeout=SECONDS)))
+        self.assertIn("no grant", str(self.errors.get(timeout=SECONDS)))
         self.flags.track("load", {}, 1)
         self.client.close()
         self.assertTrue(self.errors.empty())

@@ -15,7 +15,7 @@ from unittest import mock
 import confman
 
 SECONDS = 60    # only ends a test that would hang
-WELCOME = {"type": "welcome", "stream": "s", "ping_ms": SECONDS * 1000, "restart": True}
+WELCOME = {"type": "welcome", "stream": "s", "ping_ms": SECONDS * 1000, "digest": True}
 
 
 def view(revision, full=True, secret=(), **values):

@@ -194,9 +194,8 @@ class Reporter:
             self._metrics = _read_metrics(answer)
             self._interval_s = max(answer["interval_ms"], 10) / 1000
         except (ConfmanError, ValueError, LookupError, TypeError):
-            is_old = response.status == 404 and response.field("code") == "not_found"
-            self._warn(on_error, None, "the server is older than release 0.5; upgrade it" if is_old
-                       else str(response.error()).replace(str(response.endpoint), "the server"))
+            self._warn(on_error, None,
+                       str(response.error()).replace(str(response.endpoint), "the server"))
         with self._lock:
             early, self._early = self._early or [], None
         for outcome in early:

@@ -22,7 +22,7 @@ _SERVER_DELAY_MAX_S = 300
 _REFUSED_DELAY_S = 10.0
 _TOKEN_CHECK_MIN_S, _TOKEN_CHECK_MAX_S = 0.1, 60.0
 _LINE_BYTES_MAX = 128 << 20
-_TOO_OLD = "is older than release 0.4; upgrade it"
+_TOO_OLD = "is older than release 0.5; upgrade it"
 
 
 class Denied(AuthError):
@@ -141,10 +141,8 @@ class Stream:
             refusal = self._follow(endpoint, authorization)
             if refusal and (renewed := self._transport.renew(authorization, refusal)):
                 refusal = self._follow(endpoint, renewed)
-            if refusal and refusal.status in (400, 403) and self._digest:
+            if refusal and refusal.status in (400, 403):
                 self._digest = None     # The subscriber may drop its data after a refusal.
-                if refusal.status == 400:   # A member of release 0.4 does not know the parameter.
-                    return self._attempt(endpoint)
             if refusal and re.search(b"unknown query parameter|topic must be", refusal.body):
                 return ConfmanError(f"{endpoint} {_TOO_OLD}")
             if refusal and refusal.retry_after.isdecimal():
@@ -227,7 +225,7 @@ class Stream:
         for message in messages:
             kind = message.get("type")
             if kind == "welcome":
-                if not message.get("restart"):
+                if not message.get("digest"):
                     raise ConfmanError(f"{endpoint} {_TOO_OLD}")
                 sock.settimeout(2 * message["ping_ms"] / 1000)
                 self._reply_to = endpoint, "/v1/subscribe/" + quote(message["stream"], safe="")
