@@ -56,7 +56,8 @@ static void begin_at(uint8_t level)
     alloc_heap(&node.alloc);
     arena_open(&arena, &node.alloc);
     machine_open(&node.machine, &node.alloc);
-    raise_to(level);
+    if (level)
+        raise_to(level);
 }
 
 static void end(void)
@@ -116,6 +117,18 @@ TEST(migration_skips_the_releases_that_a_cluster_began_with)
     EXPECT(writes(""));
     raise_to(34);
     EXPECT(writes("for-0.6;confman/migrated confman/migrated/0.6;"));
+    end();
+}
+
+/* Up to release 0.4, a cluster had no version until all its founders had started. */
+TEST(migration_runs_on_old_data_without_a_version)
+{
+    begin_at(0);
+    apply((struct request){ .type = REQUEST_PUT, .put.key = SPAN("old") });
+    EXPECT(!machine_is_new(&node.machine));
+    while (!machine_supports(&node.machine, FEATURE_FLOOR))
+        raise_to(machine_next_level_to_floor(&node.machine));
+    EXPECT(writes("for-0.5;confman/migrated;"));
     end();
 }
 
