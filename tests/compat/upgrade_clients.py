@@ -97,14 +97,14 @@ def mesh(c: Production, caller: str, service: str, is_allowed: bool) -> Client:
 
 def clients(c: Production) -> list[Client]:
     return [
-        configs(c, "strict project", "ci", "config/shop/w/%d?environment=dev"),
-        configs(c, "lenient project", "old", "config/old/%d?environment=dev"),
-        configs(c, "guarded, implicit environment", "tools", "config/tools/w/%d?environment=lab"),
+        configs(c, "project", "ci", "config/shop/w/%d?environment=dev"),
+        configs(c, "adopting project", "old", "config/old/%d?environment=dev"),
+        configs(c, "guarded", "tools", "config/tools/w/%d?environment=lab"),
         drafts(c), flags(c), secrets(c), etcd_keys(c), consul_keys(c), instances(c),
         reader(c, "read a config with a secret", "app",
                "config/shop/app/password?environment=dev&resolve=true", '"hunter2"'),
         reader(c, "read by Spring's API", "app", "/spring/shop/dev", '"app.level"'),
         reader(c, "evaluate a flag by OFREP", "app", "/ofrep/v1/evaluate/flags/shop.beta",
                '"value": true', CONTEXT),
-        mesh(c, "web", "payment", True), mesh(c, "ledger", "web", True),
+        mesh(c, "web", "payment", True), mesh(c, "ledger", "web", False),
         mesh(c, "payment", "ledger", True), mesh(c, "web", "ledger", False)]

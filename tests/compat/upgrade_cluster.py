@@ -18,8 +18,7 @@ from lib.node import free_port, wait_until
 from lib.release import LAST
 from lib.sink_targets import Receiver
 
-# Of the projects, `shop` is strict, and `old` is lenient because it adopts data. The environments
-# `lab` and `mesh` exist only implicitly. No allow list covers the service `payment`.
+# The project `old` adopts data. No allow list covers the service `web`.
 SETUP = """
 user add ann:pw
 user add bob:pw
@@ -31,6 +30,7 @@ secret put dev/db password=hunter2 --namespace shop
 config set shop/app/password '${secret:shop/@env/db#password}' --environment dev
 config set shop/app/level 0 --environment dev
 flag set shop.beta '{"percentage": 100}' --environment dev
+environment set lab
 config set tools/level 0 --environment lab
 guard set tools/ - < {"max_value_bytes": 100}
 schema set tools/ - < {"type": "string"}
@@ -49,6 +49,7 @@ mesh admit web
 mesh admit payment
 mesh admit ledger
 service register payment 192.0.2.2:8080 --ttl 0
+config set mesh/callers/default/payment '{"allow": [{"from": ["*"]}]}' -e mesh --type json
 config set mesh/callers/default/ledger '{"allow": [{"from": ["payment"]}]}' -e mesh --type json
 """
 SDK_PROGRAM = """
@@ -124,7 +125,6 @@ class Production(contextlib.ExitStack):
             self.keys = {name: first.json("service-account", "key", "add", name)["key"]
                          for name in ("admin", "tools")}
         self.root = self.members[0].rest.using(token=self.keys["admin"])
-        assert [self.root.get("projects/" + p)["strict"] for p in ("shop", "old")] == [True, False]
         for name, project, body in (("app", "shop", {"environment": "dev"}),
                                     ("ci", "shop", {"role": "ci"}), ("old", "old", {"role": "ci"})):
             self.keys[name] = self.root.post(f"projects/{project}/keys", body)["key"]
