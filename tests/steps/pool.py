@@ -84,7 +84,7 @@ class Pool:
             process = subprocess.Popen(
                 ["timeout", "--verbose", "--kill-after=10", limit, "sh", "-c", job.script],
                 cwd=ROOT, env=job.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                start_new_session=True)
+                process_group=0)
         self.running[process.pid] = step, job, time.monotonic(), process
         return True
 
