@@ -259,7 +259,7 @@ arm64:
 cover:
 	@tools/deps.sh check
 	@$(STEPS); status=$$?; CONFMAN_COVER_DUMP=1 build/cov/confman version >/dev/null; \
-		tests/py tests/cover/table.py build/cov | tee build/cover/table.md; exit $$status
+		tests/py tests/cover/table.py build/cov | tee build/steps/cover/table.md; exit $$status
 tidy:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=release objects
 	@tools/tidy.sh

@@ -37,7 +37,7 @@ def build(name):
     folder = "build/peer-" + name
     defines = "-DPEER_VERSION_MIN=%d -DPEER_VERSION=%d -DMACHINE_LEVEL=%d" % (
         SPEAKS[name] + SPEAKS[name][1:])
-    subprocess.run(["make", "-s", "-j2", "O=" + folder, "DEFINES=" + defines,
+    subprocess.run(["make", "-s", "-j2", "MODE=quick", "O=" + folder, "DEFINES=" + defines,
                     folder + "/confman"], cwd=ROOT, check=True, stdout=subprocess.DEVNULL)
     return os.path.join(ROOT, folder, "confman")
 

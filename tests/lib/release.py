@@ -3,6 +3,7 @@
 CONFMAN_RELEASES names a folder with binaries such as confman-0.2, which are then not built."""
 import fcntl
 import os
+import pathlib
 import re
 import subprocess
 import tempfile
@@ -59,8 +60,10 @@ class Release(NamedTuple):
     def build(self, target):
         """Builds without optimization, which is quickest, and without a new compiler's warnings."""
         path = os.path.join(self.tree(), "build", "old", target)
-        if not os.path.exists(path):
+        done = pathlib.Path(path + ".done")     # the file exists before the linker has finished
+        if not done.exists():
             make(self.tree(), "MODE=old", "FLAGS_old=-O0 -w", "build/old/" + target)
+            done.touch()
         return path
 
     def binary(self):

@@ -22,7 +22,8 @@ class Witness:
         self.watchers = [clients.Watcher(h, seed + i, self.endpoints, self.stopping)
                          for i, h in enumerate(self.heard)]
         self.ballast = [clients.Ballast(seed, self.endpoints, self.stopping)] if ballast else []
-        self.path = os.path.join(ROOT, "build", "cluster", "history-%d.txt" % seed)
+        self.path = os.path.join(ROOT, "build", "cluster",
+                                 "history-%d-%d.txt" % (seed, os.getpid()))
         self.faults = []
 
     def start(self):

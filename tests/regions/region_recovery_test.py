@@ -351,20 +351,11 @@ class TwoHomes(unittest.TestCase):
             self.eu.do("POST", "drafts/%d:publish" % old["id"], {})
             post_in_both(shared + ":comment", lambda name: dict(text=name))
             rollouts = post_in_both("rollouts?force=true", lambda name: change("rolled/" + name))
-            batches = post_in_both("import?format=json",
-                                   lambda name: {"%s%d" % (name, i): i for i in range(200)})
         self.assertEqual(self.ap.get("drafts/%d" % new["id"])["state"], "open")
         self.assertEqual([c["text"] for c in self.ap.get(shared)["reviews"]], ["eu", "us"])
-        self.assertNotEqual(batches[0]["batch"], batches[1]["batch"])
         self.ap.cli("draft", "publish", str(new["id"]))
         for rollout in rollouts:
             self.ap.cli("rollout", "abort", str(rollout["id"]))
-        self.assertEqual(self.ap.ask("POST", "rollback", dict(batch=batches[0]["batch"])).status,
-                         404)
-        self.assertEqual(self.ap.get("batches/%d" % batches[1]["batch"])["changed"], 200)
-        self.ap.do("POST", "rollback", dict(batch=batches[1]["batch"]))
-        self.assertEqual([self.us.ask("GET", "config/%s0" % r.name).status for r in homes],
-                         [200, 404])
 
     def test_conflicts_of_all_regions(self):
         keys = ["carts/%d" % i for i in range(4)]

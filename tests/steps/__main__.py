@@ -1,6 +1,6 @@
 """Runs a stage of tests/steps/table.txt: tests/py -m steps STAGE [STEP...].
 
-Each step leaves its log and its result in build/STAGE. The last line is "N passed, N failed,
+Each step leaves its log and its result in build/steps/STAGE. The last line is "N passed, N failed,
 N skipped". `tests/py -m steps totals STAGE...` prints that line for stages that have run."""
 import argparse
 import fnmatch
@@ -16,6 +16,7 @@ from steps import plan, table
 from steps.pool import COUNTS, Job, Pool, Result
 from steps.table import ROOT, SHARES, STAGES, Step
 
+RESULTS = ROOT / "build/steps"
 BUILDS = ("quick", "lto", "asan", "tsan", "cov")
 SECONDS_IN_CI, SECONDS_ELSEWHERE = 20, 90
 ROTATION_SECONDS = 900      # from the start of the first test of CI's share and of recent changes
@@ -59,7 +60,7 @@ def base_environment(stage: str) -> dict[str, str]:
 def read_results(stage: str) -> dict[str, tuple[Result, str]]:
     """The result of each step that has run, and its commit."""
     rows = {path.stem: json.loads(path.read_text())
-            for path in (ROOT / "build" / stage).glob("*.json")}
+            for path in (RESULTS / stage).glob("*.json")}
     return {name: (Result(**row["result"]), row["commit"]) for name, row in rows.items()}
 
 
@@ -71,7 +72,7 @@ def counts(results: list[Result]) -> str:
 class Run:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options, self.table, self.commit = options, table.read(), plan.head()
-        self.folder = ROOT / "build" / options.stage
+        self.folder = RESULTS / options.stage
         self.in_ci = options.stage in ("test", "check")
         self.share = options.share or self.commit.share
         self.seed = options.seed or (self.commit.seed if self.in_ci else int(time.time()))

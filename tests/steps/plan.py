@@ -5,7 +5,7 @@ from typing import Iterable, NamedTuple
 from steps.table import ROOT, SHARES, Step, Table
 
 RECENT_COMMITS = 100
-CHANGED_CPU_SECONDS = 120   # for the steps that recent commits changed, with what they need
+CHANGED_CPU_SECONDS = 300   # for the steps that recent commits changed, with what they need
 CHANGED_WALL_SECONDS = 300  # for each of them
 PART_SECONDS = 20 * 60      # by the table's costs; the rest of 25 minutes is their error
 PROCESSORS = 2              # of the machine that the costs are for

@@ -72,10 +72,10 @@ def test_changed_steps_run_as_far_as_the_budget_goes():
         build   needed       -      900 450  true
         files   changed      -       10  10  run $changed  # tests/*/*_test.py
         pages   changed      -       10  10  run $changed  # tests/web/*_test.js
-        cheap   soak         -       50  50  run tests/a.py
+        cheap   soak         -      130 130  run tests/a.py
         costly  soak         build    1   1  run tests/a.py
-        java    conformance  -       60  60  run  # sdk/java
-        third   soak         -       70  70  run tests/a.py
+        java    conformance  -      140 140  run  # sdk/java
+        third   soak         -      150 150  run tests/a.py
         other   soak         -        1   1  run tests/b.py
         """))
     paths = ["tests/a.py", "sdk/java/pom.xml", "tests/x/y_test.py"]

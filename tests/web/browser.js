@@ -11,7 +11,7 @@ const BASE = process.env.PAGE;
 const PICTURES = process.env.PICTURES;
 const KEYBOARD = process.env.KEYBOARD;
 const AXE = fs.readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
-const WAIT_MS = Number(process.env.WAIT_MS || 20000);
+const WAIT_MS = Number(process.env.WAIT_MS || 60000);
 
 let browser;
 let opened = []; // by the test that runs

@@ -40,6 +40,9 @@ def select():
     parser.add_argument("--share", type=int, choices=SHARES, help="this quarter of the files")
     options = parser.parse_args()
     tests = json.loads(subprocess.check_output(["node", "page_test.js", "--list"], cwd=HERE))
+    for start in options.only:
+        if not start.endswith(".js") and not any(name.startswith(start) for name in tests):
+            parser.error(f"no test's name starts with {start}")
     files = set(map(os.path.basename, options.only))
     return {name: file for name, file in tests.items()
             if (not options.only or file in files or name.startswith(tuple(options.only)))
