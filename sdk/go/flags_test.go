@@ -47,7 +47,7 @@ func serveFlags(t *testing.T, cache string, refusal int64) *flagServer {
 			http.Error(w, `{"detail":"no"}`, int(status))
 			return
 		}
-		for next := `{"type":"welcome","restart":true,"flags":true}`; next != ""; {
+		for next := `{"type":"welcome","digest":true,"flags":true}`; next != ""; {
 			fmt.Fprintf(w, "data: %s\n\n", next)
 			if w.(http.Flusher).Flush(); strings.Contains(next, `"denied"`) {
 				return // so that the next message goes to the next connection

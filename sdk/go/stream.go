@@ -17,9 +17,8 @@ import (
 )
 
 var (
-	errTooOld    = errors.New("the server is older than release 0.4; upgrade it")
-	errNoDigests = errors.New("the server is of release 0.4, which has no digests")
-	errRenewed   = errors.New("the token was renewed")
+	errTooOld  = errors.New("the server is older than release 0.5; upgrade it")
+	errRenewed = errors.New("the token was renewed")
 )
 
 // message has the fields of all server messages that this package uses.
@@ -29,7 +28,7 @@ type message struct {
 	Digest                     any // a boolean in welcome
 	ID                         *int64
 	Revision                   int64
-	Restart, Full              bool
+	Full                       bool
 	PingMS                     int64 `json:"ping_ms"`
 	ReconnectMS                int64 `json:"reconnect_ms"`
 	Configs                    []item
@@ -255,9 +254,6 @@ func (s *stream) run() {
 		if s.untilGiveUp(time.Hour) > 0 {
 			err = s.connect(e)
 		}
-		if err == errNoDigests {
-			err = s.connect(e)
-		}
 		now := c.now()
 		s.lostAt.CompareAndSwap(nil, &now)
 		s.endMove()
@@ -422,10 +418,6 @@ func (s *stream) connect(e *endpoint) (err error) {
 	defer resp.Body.Close()
 	if resp.StatusCode/100 != 2 {
 		err := decode(resp, nil)
-		if resp.StatusCode == http.StatusBadRequest && s.digest != "" {
-			s.digest = ""
-			return errNoDigests
-		}
 		if detail := serverError(err).Detail; strings.HasPrefix(detail, "topic must be") ||
 			strings.HasPrefix(detail, "unknown query parameter") {
 			return errTooOld
@@ -451,7 +443,7 @@ func (s *stream) receive(e *endpoint, dog *watchdog) error {
 		}
 		switch m.Type {
 		case "welcome":
-			if !m.Restart {
+			if m.Digest != true {
 				return errTooOld
 			}
 			project := first(s.client.options.Project, m.Project)

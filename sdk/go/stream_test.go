@@ -64,7 +64,7 @@ func scripted(t *testing.T, pingMS int, object string) *script {
 			return
 		}
 		s.subscriptions <- r
-		fmt.Fprintf(w, `data: {"type":"welcome","restart":true,"ping_ms":%d}`+"\n\n", pingMS)
+		fmt.Fprintf(w, `data: {"type":"welcome","digest":true,"ping_ms":%d}`+"\n\n", pingMS)
 		for next := view(1, object); next != ""; {
 			fmt.Fprintf(w, "data: %s\n\n", next)
 			w.(http.Flusher).Flush()
@@ -115,7 +115,7 @@ func TestServerThatIsTooOldIsReported(t *testing.T) {
 			fmt.Fprint(w, body)
 		})
 		s := &stream{client: client, ctx: background, query: func() url.Values { return nil }}
-		fails(t, s.connect(client.endpoints[0]), "older than release 0.4")
+		fails(t, s.connect(client.endpoints[0]), "older than release 0.5")
 	}
 }
 
@@ -274,7 +274,7 @@ func TestRequestsLeaveALeaderlessMemberOnlyForOneThatDelivers(t *testing.T) {
 		return serve(t, Options{}, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet {
 				meanwhile.Store(client.preferred.Load())
-				fmt.Fprintf(w, "data: %s\n\ndata: %s\n\n", `{"type":"welcome","restart":true}`, message)
+				fmt.Fprintf(w, "data: %s\n\ndata: %s\n\n", `{"type":"welcome","digest":true}`, message)
 				w.(http.Flusher).Flush()
 				<-r.Context().Done()
 			}

@@ -103,8 +103,6 @@ func (t *tracker) send(ctx context.Context, report map[string]any) error {
 		list.compile()
 	case refusal.Status/100 != 4 || refusal.Status == 429:
 		return err
-	case refusal.Status == 404 && refusal.Code == "not_found":
-		_ = t.warn("outcomes need a server of release 0.5 or later: %w", err)
 	default:
 		_ = t.warn("the server refused the outcomes: %w", err)
 	}

@@ -150,7 +150,7 @@ func TestChangeAllocatesNoMoreInALargeSubscription(t *testing.T) {
 	}
 }
 
-func TestDigestIsLeftOutForAnOlderMember(t *testing.T) {
+func TestDigestIsSentAfterAReconnect(t *testing.T) {
 	digests := make(chan string, 10)
 	calls := make(chan int, 10)
 	options := Options{OnError: func(err error) { t.Error(err) }}
@@ -160,18 +160,15 @@ func TestDigestIsLeftOutForAnOlderMember(t *testing.T) {
 		}
 		calls <- 1
 		isFirst := len(calls) == 1
-		if digests <- r.URL.Query().Get("digest"); r.URL.Query().Has("digest") {
-			http.Error(w, `{"detail":"unknown query parameter"}`, http.StatusBadRequest)
-			return
-		}
-		fmt.Fprint(w, `data: {"type":"welcome","restart":true,"digest":true}`+"\n\n",
+		digests <- r.URL.Query().Get("digest")
+		fmt.Fprint(w, `data: {"type":"welcome","digest":true}`+"\n\n",
 			`data: {"type":"flags","full":true,"digest":"d"}`+"\n\n")
 		if w.(http.Flusher).Flush(); !isFirst {
 			<-r.Context().Done()
 		}
 	})
 	client.Flags(background)
-	equal(t, []string{<-digests, <-digests, <-digests}, []string{"", "d", ""})
+	equal(t, []string{<-digests, <-digests}, []string{"", "d"})
 }
 
 func TestDelayedWriteOfFlagsDoesNotNameALaterKey(t *testing.T) {

@@ -223,7 +223,7 @@ func (s *Server) subscribe(req *http.Request) *subscription {
 	sub := &subscription{server: s, request: req}
 	// A day between pings keeps the Client from taking silence for a broken connection.
 	sub.send(object{"type": "welcome", "stream": "test", "ping_ms": 86_400_000, "resolve": true,
-		"restart": true, "flags": true})
+		"restart": true, "flags": true, "digest": true})
 	sub.refresh()
 	s.subscriptions[sub] = true
 	go func() {
