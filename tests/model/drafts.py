@@ -112,7 +112,10 @@ def check_publication(m: State, who: str, draft: Draft) -> dict:
     m.refuse(rules.switches_on(m, after) and not draft.enables, "switches a flag on")
     check_author(m, draft, writes)
     check_approvals(m, draft, writes)
-    rules.check_references(m, who, writes)
+    trial = m.copy()
+    rules.check_references(trial, who, writes)
+    m.adopt(trial, without=trial.refusals)
+    m.doubt(trial.refusals, Excuse.TARGET_PERMISSION)
     rules.check_content(m, m.copy(), after, has_quota=not rules.only_switches_off(m, writes))
     m.doubt(has_new_context(m, draft), Excuse.CHANGED_EFFECT)
     return {key: value for key, value in writes.items() if not same(value, m.values.get(key))}
@@ -179,8 +182,7 @@ def judge_last_wave(m: State) -> State:
     assert rollout
     stored.rollout = None
     verb = "publish" if rollout.draft else "write"
-    stored.refuse(not all(m.may(rollout.starter, verb, *key) for key in rollout.writes) or
-                  m.users[rollout.starter].life != rollout.life, "starter")
+    stored.refuse(not all(m.may(rollout.starter, verb, *key) for key in rollout.writes), "starter")
     guarded, near = rules.check_content(stored, stored.copy(),
                                         rules.written(stored, rollout.writes))
     if rollout.draft:

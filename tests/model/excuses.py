@@ -30,7 +30,7 @@ class Excuse(enum.Enum):
                           "a reference that gives one environment the secret of another")
     SHARED_REFERENCE = Manual("start/projects.md",
                               "A shared config may refer only to what the reader can read too.")
-    # Outside projects, it is for root to give an application that permission.
+    # It may be asked of a draft's publisher too. Outside projects, root gives it to applications.
     TARGET_PERMISSION = Manual("operate/login.md", "A reference needs permission on its target.")
     # A write can touch a value that violates its schema, and leave the value as it is.
     OLD_VIOLATION = Manual("configs/schemas.md", "A new schema does not change existing values, "

@@ -4,6 +4,7 @@ import random
 from typing import Any
 
 from lib.http_client import Answer
+from model.promises import reported_states
 
 # After the response: the member that gave it, the leader or any member is killed, or the response
 # counts as lost and the request is repeated. Before it: the member or the leader is killed.
@@ -28,6 +29,8 @@ class Failure:
     def crash(self, victim: Any) -> None:
         self.world.trace.append(f"{self.kind}: {victim.name}")
         self.servers.crash(victim, self.world.tokens["root"])
+        self.world.until("the applications are connected again", lambda: all(
+            app.name in reported_states(self.world, app.area) for app in self.world.apps))
         self.has_struck = self.has_killed = True
 
     def ask(self, client: Any, method: str, path: str, body: Any) -> Answer:

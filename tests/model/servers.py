@@ -8,6 +8,9 @@ from lib.node import Node, free_port, wait_until
 from lib.seal import make_key
 from model.connection import Client, Connection
 
+# A busy machine must not cause an election. Members notice a leader's death without this timeout.
+PATIENT = ("--election-timeout-ms", "10000")
+
 
 class Servers(contextlib.ExitStack):
     def __init__(self, size: int, args: tuple[str, ...]) -> None:
@@ -15,7 +18,7 @@ class Servers(contextlib.ExitStack):
         self.cluster: Any = None
         if size > 1:
             from lib.cluster import Cluster     # It imports gRPC, which takes long.
-            self.cluster = Cluster(size, args=args)
+            self.cluster = Cluster(size, args=(*args, *PATIENT))
         self.members: list[Any] = (list(self.cluster.members.values()) if self.cluster else
                                    [Node(args=args)])
         self.node = self.members[0]

@@ -104,7 +104,6 @@ class Rollout(NamedTuple):
     starter: str
     writes: dict
     draft: str | None
-    life: int               # of the starter
     reaches_all: bool = False   # or only the canaries
 
 

@@ -16,6 +16,7 @@ ROLLOUT_CHANGES_MAX = 120
 OPEN = ("open", "scheduled", "failed")
 # These may have passed by the time for which a draft is scheduled.
 PASSING = ("quota", "reference in a rollout", "being rolled out")
+FORCIBLE = {"reference", "switches a flag on", "the same variable"}
 # The first wave takes the canaries, and lasts until the step Next.
 PLAN = dict(waves=[dict(where=dict(tier="canary")), {}], bake_s=3600)
 
@@ -41,7 +42,7 @@ def publication(m, who, name):
     draft = find(m, name)
     writes = drafts.check_publication(m, who, draft)
     drafts.check_turn(m, draft)
-    m.refuse(not writes and not draft.scheduler, "it would change nothing")
+    m.refuse(not writes and draft.state == "open", "it would change nothing")
     return writes
 
 
@@ -168,17 +169,19 @@ class Schedule(OnDraft):
         self.interferes = False
         draft, trial = find(m, self.of), m.copy()
         writes = drafts.check_publication(trial, self.who, draft)
-        earlier = [(key, value) for other, key, value in rules.scheduled(m)
-                   if other is not draft and not self.soon]
+        earlier = {key for other, key, _ in rules.scheduled(m)
+                   if other is not draft and not self.soon}
         m.adopt(trial, without=PASSING)
-        m.refuse(not writes and not dict(earlier).keys() & draft.writes.keys() and
-                 not draft.scheduler, "it would change nothing")
+        restores = any(same(new, draft.proposed.values.get(key))
+                       for key, new in draft.writes.items())
+        m.refuse(restores and not writes and not earlier & draft.writes.keys(),
+                 "it would change nothing")
         drafts.check_flag_schedules(m, draft, self.soon)
         names = m.related(draft.writes)
         is_beside = any(name in names for other, (_, name), _ in rules.scheduled(m)
                         if other is not draft)
         m.doubt(draft.scheduler and is_beside, Excuse.SCHEDULE_ORDER)
-        if m.refusals == ["reference"] and not self.soon and any(
+        if m.refusals and set(m.refusals) <= FORCIBLE and not self.soon and any(
                 other.scheduler for other in m.drafts.values() if other is not draft):
             m.skip(True, Excuse.SCHEDULE_ORDER if is_beside else Excuse.UNCHECKED_SCHEDULE)
         m.drafts[self.of] = draft._replace(state="scheduled", scheduler=self.who,
@@ -268,9 +271,8 @@ class StartRollout(Step):
         flags = {key: (m.values.get(key), new) for key, new in writes.items() if is_flag(key[1])}
         m.refuse(not all(old and new and old.public == new.public for old, new in flags.values()),
                  "it would create or delete a flag, or change its public mark")
-        life = m.users[self.who].life if self.who in m.users else 0
         started = m.copy()
-        started.rollout = Rollout(self.who, writes, self.of, life)
+        started.rollout = Rollout(self.who, writes, self.of)
         canaries = [app for app in APPS if not m.refusals and started.is_in_rollout(app)]
         m.refuse(len(flags) < len(writes) and not m.refusals and not canaries, "no canary")
         self.only_tries = bool(m.rollout or flags or canaries and all(

@@ -1,7 +1,6 @@
 """Operations on schemas, guards, projects, quotas, environments and stored settings. An omitted
 field stays, and None, which is JSON's null, clears it."""
-import json
-
+from model.connection import compact
 from model.excuses import Excuse
 from model.rules import check_content, check_schema_permission
 from model.state import PROJECTS, SCHEMAS, UNKNOWN, area_of
@@ -44,7 +43,7 @@ class Schema(Step):
 
     def cli(self, c):
         if self.schema:
-            return c.cli("schema", "set", self.name, json.dumps(SCHEMAS[self.schema][0]))
+            return c.cli("schema", "set", self.name, compact(SCHEMAS[self.schema][0]))
         return c.cli("schema", "delete", self.name)
 
 
@@ -79,7 +78,7 @@ class Guard(Step):
 
     def cli(self, c):
         if self.fields:
-            return c.cli("guard", "set", self.name, json.dumps(self.fields))
+            return c.cli("guard", "set", self.name, compact(self.fields))
         return c.cli("guard", "delete", self.name)
 
 
@@ -119,6 +118,7 @@ class Quota(Step):
         m.refuse(self.who != "root", "permission")
         if self.fields:
             m.quotas[self.prefix] = merged(m.quotas.get(self.prefix, {}), self.fields)
+            m.refuse(not any(m.quotas[self.prefix].values()), "no limit")
         else:
             m.refuse(not m.quotas.pop(self.prefix, None), "no such quota")
 
