@@ -32,9 +32,9 @@ def reviewed(m: State, writes: dict) -> tuple[set, set]:
     """The keys that need approvals for certain, and those that may need them."""
     if rules.only_switches_off(m, writes):
         return set(), set()
-    _, changed, near = rules.affected(m, rules.written(m, writes))
-    near = {key for key in changed | near if m.approvals_for(*key)}
-    return changed & near, near
+    after = rules.written(m, writes)
+    guarded, near = rules.needing_review(m, after, *rules.affected(m, after)[1:])
+    return guarded, near
 
 
 def may_approve(m: State, who: str, keys: Any) -> set[bool]:

@@ -44,11 +44,22 @@ def stays_off(m, key):
     return bool(flag) and (flag.off or switches_on(m, written(m, {key: None})))
 
 
+def is_stop(was, now):
+    """Whether a value is a flag that has at most been turned off."""
+    return bool(isinstance(now, Flag) and was and now.is_off() and
+                now.switched(on=True) == was.switched(on=True))
+
+
 def only_switches_off(m, writes):
     """Neither a review nor a quota holds such a change up."""
-    return all(is_flag(name) and m.effective(env, name) and
-               value == m.effective(env, name).switched(on=False)
-               for (env, name), value in writes.items())
+    return all(is_stop(m.effective(*key), value) for key, value in writes.items())
+
+
+def needing_review(before, after, changed, near):
+    """The keys that need approvals for certain, and those that may need them."""
+    near = {key for key in changed | near if after.approvals_for(*key)}
+    return {key for key in changed & near
+            if not is_stop(before.effective(*key), after.effective(*key))}, near
 
 
 def converted(text, like):
@@ -203,8 +214,7 @@ def check_loads(m, before, after):
 
 
 def check_content(m, before, after, overrides=False, has_quota=True):
-    """Checks references, names, schemas, sizes and quotas. Returns the keys that need approvals for
-    certain, and those that may need them."""
+    """Checks references, names, schemas, sizes and quotas. Returns needing_review()."""
     check_loads(m, before, after)
     check_names(m, before, after)
     new, changed, near = affected(before, after)
@@ -220,14 +230,12 @@ def check_content(m, before, after, overrides=False, has_quota=True):
         for guard in () if overrides else after.guards_of(*key):
             # Every definition of a flag is larger than the limit that steps set.
             if len(as_text(stored)) > guard.get("max_value_bytes", 1 << 20):
-                is_stop = is_flag(name) and was and stored == was.switched(on=False)
-                m.refuse(not same(stored, was) and not is_stop, "size")
+                m.refuse(not same(stored, was) and not is_stop(was, stored), "size")
                 m.doubt(same(stored, was), Excuse.GUARD_REACH)
     for prefix, quota in after.quotas.items() if has_quota else ():
         m.refuse(after.usage(prefix) > max(before.usage(prefix), quota.get("max_keys") or 1 << 20),
                  "quota")
-    near = {key for key in changed | near if after.approvals_for(*key)}
-    return changed & near, near
+    return needing_review(before, after, changed, near)
 
 
 def check_environment(m, env, name):

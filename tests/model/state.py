@@ -208,6 +208,7 @@ class State:
         self.rollout: Rollout | None = None
         self.previews: dict[str, Preview] = {}
         self.directories: dict[str, Any] = {}
+        self.managed: frozenset = frozenset()   # (key, directory), if that has ever applied it
         self.ca_grants: dict[tuple, tuple] = {}     # names, by (project, environment)
         self.certificates: dict[str, Certificate] = {}
         self.aborted: frozenset = frozenset()   # the keys of rollouts that were rolled back

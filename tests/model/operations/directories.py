@@ -21,12 +21,6 @@ def owned(m, project):
             if not is_flag(key[1]) and key[1].startswith(project + "/" if project else "")}
 
 
-def check_repetition(m, writes):
-    """An earlier apply may have made the same change, which somebody has undone since."""
-    m.doubt(any(key in m.aborted or value in (None, *m.history.get(key, ()))[:-1]
-                for key, value in writes.items()), Excuse.REPEATED_CHANGE)
-
-
 class ExportDirectory(Step):
     project: str
 
@@ -87,9 +81,12 @@ class ApplyDirectory(Step):
         m.doubt(m.rollout and owned(m.with_rollout(), self.project) != owned(m, self.project),
                 Excuse.DIRECTORY_IN_ROLLOUT)
         writes = differing(m, self.who, writes)
-        check_repetition(m, writes)
-        m.doubt(any(writes.keys() & other.applied for name, other in m.directories.items()
-                    if name != self.project), Excuse.OTHER_DIRECTORY)
+        m.doubt(any(key in m.aborted or value in (None, *m.history.get(key, ()))[:-1]
+                    for key, value in writes.items()), Excuse.REPEATED_CHANGE)
+        contested = {key for key, name in m.managed if name != self.project}
+        m.doubt(contested & files.keys(), Excuse.OTHER_DIRECTORY)
+        m.skip(contested & writes.keys() - files.keys(), Excuse.OTHER_DIRECTORY)
+        m.managed |= {(key, self.project) for key in files}
         change(m, self.who, writes)
         may_write = {key for key in (*files, *directory.applied)
                      if m.may(self.who, "write", *key) or m.may(self.who, "publish", *key)}

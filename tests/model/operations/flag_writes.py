@@ -6,7 +6,6 @@ from typing import Any
 from lib.http_client import b64
 from model.connection import compact
 from model.operations.configs import as_draft
-from model.operations.directories import check_repetition
 from model.rules import change, differing
 from model.state import PROJECTS, Flag, State, area_of, is_flag
 from model.step import Step
@@ -98,10 +97,6 @@ class ApplyFlag(Definition):
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
         return Definition.fields(d, drafts=False)
-
-    def model(self, m: State) -> None:
-        check_repetition(m, self.writes())
-        super().model(m)
 
     def cli(self, c: Caller) -> Reply:
         folder = f"git-{self.env}-{self.name}"
