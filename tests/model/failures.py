@@ -8,8 +8,8 @@ from model.promises import reported_states
 
 # After the response: the member that gave it, the leader or any member is killed, or the response
 # counts as lost and the request is repeated. Before it: the member or the leader is killed.
-SHARES = {"kill own": 1, "kill leader": 1, "kill any": 1, "repeat": 20, "cut own": 3,
-          "cut leader": 3, "": 71}
+SHARES = {"kill own": 1, "kill leader": 3, "kill any": 1, "repeat": 20, "cut own": 3,
+          "cut leader": 3, "": 69}
 
 
 class Failure:
