@@ -1,4 +1,5 @@
-"""What a batch of release 0.4 has not written becomes a draft, and that release's clients work."""
+"""What a batch of release 0.4 has not written becomes a draft, and the rest is in the history."""
+import base64
 import json
 from collections.abc import Iterator
 from typing import Any
@@ -10,6 +11,7 @@ from lib.node import Node, target, wait_until
 from lib.pipelined import pipelined
 from lib.projects import FLAG, add_user, enable_auth
 from lib.release import RELEASES
+from lib.upgrade import at_version_32
 
 pytestmark = [pytest.mark.check,
               pytest.mark.skipif(target() != "confman", reason="only for confman")]
@@ -35,6 +37,7 @@ class Upgrade:
         self.ann: RestClient = node.rest.using(user="ann:pw")
 
     def ended(self, number: int) -> Any:
+        """Only for release 0.4, which has the route."""
         path = f"batches/{number}"
         wait_until(lambda: self.ann.get(path)["state"] != "running", SECONDS, "the batch ends")
         return self.ann.get(path)
@@ -55,12 +58,15 @@ class Upgrade:
             dict(request_put=dict(key=b64("confman/batch/" + key), value=b64(value)))
             for key, value in records.items()]))
 
-    def finish(self, *args: str) -> None:
+    def head(self, number: int) -> Any:
+        key = b64(f"confman/batch/head/{number:010}")
+        stored, = self.ann.post("/v3/kv/range", dict(key=key))["kvs"]
+        return json.loads(base64.b64decode(stored["value"]))
+
+    def finish(self) -> None:
         self.node.stop()
-        self.node.args = ["--bcrypt-cost", "4", *args]
         self.node.start()
-        if not args:
-            wait_until(lambda: self.ann.get("cluster")["migrated"], SECONDS, "it has migrated")
+        wait_until(lambda: self.ann.get("cluster")["migrated"], SECONDS, "it has migrated")
 
     def publish_open_drafts(self) -> list[Any]:
         drafts: list[Any] = self.ann.get("drafts?state=open")["items"]
@@ -93,18 +99,20 @@ def test_a_stopped_import(old: Upgrade) -> None:
     stopped = old.stop(IMPORT, values(30000))
     old.finish()
 
-    batch = old.ended(stopped["id"])
-    for field in "state", "changed", "left", "by":
-        assert batch[field] == stopped[field]
-    refusal = old.ann.expect(409, "POST", "batches/%d:resume" % batch["id"]).json["detail"]
+    for prefix, written in ("done/", 200), ("app/", stopped["changed"]):
+        events = old.ann.get(f"timeline?kind=config&limit=500&prefix={prefix}")["items"]
+        assert sum(len(event["changes"]) + event.get("more", 0) for event in events) == written
+        assert {event["by"] for event in events} == {"ann"}
+        version, = old.ann.get(f"history/{prefix}k00001")["items"]
+        assert (version["value"], version["updated_by"]) == (1, "ann")
+        assert version["revision"] in [event["revision"] for event in events]
+
     drafts = old.publish_open_drafts()
     assert len(drafts) > 1 and old.configs() == values(30000)
+    assert sum(draft["change_count"] for draft in drafts) == stopped["left"]
     for draft in drafts:
-        assert draft["title"] == "The unwritten rest of batch %d" % batch["id"]
-        assert str(draft["id"]) in batch["why"] and str(draft["id"]) in refusal
-    assert (old.ended(done)["state"], old.ended(done)["changed"]) == ("done", 200)
-    assert "to a time" in old.ann.expect(409, "POST", "rollback", dict(batch=done)).text
-    assert old.stored_keys() == [b64(f"confman/batch/head/{n:010}") for n in (done, batch["id"])]
+        assert draft["title"] == "The unwritten rest of batch %d" % stopped["id"]
+    assert old.stored_keys() == [b64(f"confman/batch/head/{n:010}") for n in (done, stopped["id"])]
 
 
 def test_a_half_published_draft(old: Upgrade) -> None:
@@ -126,7 +134,9 @@ def test_batches_that_no_leader_continues(old: Upgrade) -> None:
     def head(state: str) -> str:
         return json.dumps(dict(state=state, kind="import", environment="default", changes=1))
 
-    old.finish("--hold-level", "32")
+    with at_version_32():   # Release 0.5 continues no batch, and migrates none while it is held.
+        old.node.stop()
+        old.node.start()
     old.ann.put("flags/f", FLAG)
     old.store({"head/0000000001": head("running"), "head/0000000002": head("running"),
                "head/0000000003": head("storing"),
@@ -134,22 +144,12 @@ def test_batches_that_no_leader_continues(old: Upgrade) -> None:
                    "confman/flag/default/f", json.dumps(dict(FLAG, metadata=dict(a=1)))),
                "open/0000000003/000000": step("confman/config/default/app/a", "1")})
     old.ann.post("txn", [dict(op="switch_off", kind="flag", key="f")])
-    assert old.ann.get("batches/1")["state"] == "running"
+    assert old.head(1)["state"] == "running"
     old.finish()
 
-    assert [(b["id"], b["state"], b["left"]) for b in old.ann.get("batches")["items"]] == [
-        (2, "done", 0), (1, "stopped", 1)]
+    assert [(old.head(n)["state"], old.head(n)["left"]) for n in (1, 2)] == [
+        ("stopped", 1), ("done", 0)]
     assert len(old.publish_open_drafts()) == 1 and old.configs() == {}
     flag = old.ann.get("flags/f")["definition"]
     assert (flag["metadata"]["a"], flag["enabled"]) == (1, False)
     assert len(old.stored_keys()) == 2
-
-
-def test_the_old_command_line() -> None:
-    with Node() as node, OLD.running():
-        said = node.cli.must("import", "-", "--format", "json", stdin=json.dumps(values(5000)))
-        assert "changed: 5000" in said
-        number = said.split()[-1]
-        assert "done" in node.cli.must("batch", "show", number)
-        assert "changed: 5000" in node.cli.must("batch", "undo", number)
-        assert node.rest.get("config")["items"] == []
