@@ -191,7 +191,8 @@ enum err rollback_call(const struct http_request *http, struct arena *arena, str
 {
     static const char *const members[] = { "revision", "time",        "version",    "kind",
                                            "key",      "keys",        "prefix",     "everything",
-                                           "project",  "environment", "change_log", NULL };
+                                           "project",  "environment", "change_log", "undo",
+                                           NULL };
     struct change_set *c = call->change;
     struct jdoc *body;
     c->plan = change_set_plan_rollback;
