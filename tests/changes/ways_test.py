@@ -242,6 +242,8 @@ class Ways(ProjectTest):
         for path, body, said in (
                 ("txn?as=draft", service, "services"), ("txn?as=later", [], "as must be"),
                 ("txn?title=t", [], "needs as=draft"), ("txn?as=rollout&now=true", [], "excludes"),
+                ("txn?title=t", [dict(key="m%d" % i, value=i) for i in many], "needs as=draft"),
+                ("rename?watch=m", {"from": "a", "to": "b"}, "needs as=rollout"),
                 ("import?format=json&as=rollout", {"m%d" % i: i for i in many}, "at most 120"),
                 ("rollback?as=draft", dict(key="none", version="previous"), "no history")):
             self.assertIn(said, self.root.ask("POST", path, body).json["detail"])

@@ -101,7 +101,7 @@ static void plan(struct call_request *request)
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     struct transaction *t = request->context;
-    struct http_answer a;
+    struct http_answer a = { 0 };
     bool writes = false;
     if (rest->change->planner && !large_catch_up(t->large))
         return;
@@ -114,7 +114,7 @@ static void plan(struct call_request *request)
         n->subsystems.hooks->rest[ROUTE_ROLLOUTS]->start(call);
         return;
     }
-    if (rest->change->large) {
+    if (rest->change->large && !a.status) { /* It may be refused before it is planned. */
         large_begin(&t->large, request);
         return;
     }
