@@ -73,11 +73,9 @@ final class OutcomeReporter {
     /** Returns false if the report must be repeated. The subscriptions report outages. */
     private boolean send() {
         JsonNode response = null;
-        String code = "";
         try {
             Transport.Reply reply = transport.postToAny("/v1/outcomes"
                     + options.environmentQuery("?"), report, identity, transport.timeout());
-            code = reply.body().path("code").asText();
             response = reply.orThrow().body();
             if (!response.has("interval_ms")) {
                 return false; // It is not from a member.
@@ -87,9 +85,7 @@ final class OutcomeReporter {
             if (e.status() / 100 != 4 || e.kind() == Kind.UNAVAILABLE) {
                 return false;
             }
-            outcomes.warn((code.equals("not_found")
-                    ? "outcomes need a server of release 0.5 or later: "
-                    : "the server refused the outcomes: ") + e.getMessage());
+            outcomes.warn("the server refused the outcomes: " + e.getMessage());
         }
         report = Json.object();
         answered = true;

@@ -314,10 +314,6 @@ final class Subscription {
                 + (sent == null ? "" : "&digest=" + Identity.encode(sent)), identity);
         if (response.status() != 200) {
             Transport.Reply reply = transport.read(member, response);
-            if (sent != null && response.status() == 400) { // release 0.4 has no digests
-                forgetDigest();
-                return open(member);
-            }
             retryAfterMs = reply.retryAfterMs();
             sealed |= reply.body().path("code").asText().equals("sealed");
             boolean old = reply.body().path("detail").asText()
@@ -339,7 +335,7 @@ final class Subscription {
         sealed |= message.path("code").asText().equals("sealed");
         switch (type) {
             case "welcome" -> {
-                if (!message.path("restart").asBoolean()) {
+                if (!message.path("digest").asBoolean()) {
                     throw tooOld();
                 }
                 transport.owner().learnProject(message.path("project").asText());
@@ -394,7 +390,7 @@ final class Subscription {
 
     private ConfmanException tooOld() {
         return new ConfmanException(Kind.UNAVAILABLE,
-                endpoint + " is older than release 0.4; upgrade it");
+                endpoint + " is older than release 0.5; upgrade it");
     }
 
     /**

@@ -30,7 +30,7 @@ class FeedsTest {
     private final BlockingQueue<Exception> errors = new LinkedBlockingQueue<>();
     private final Map<String, OutputStream> streams = new ConcurrentHashMap<>();
     private volatile String firstValue = "b";
-    private volatile String welcome = "{'type':'welcome','restart':true}";
+    private volatile String welcome = "{'type':'welcome','digest':true}";
     private HttpServer server;
     private Options options;
 
@@ -57,7 +57,7 @@ class FeedsTest {
         } else if (exchange.getRequestURI().getQuery().contains("topic=services")) {
             exchange.sendResponseHeaders(200, 0);
             streams.put("web", exchange.getResponseBody());
-            send("web", "{'type':'welcome','restart':true}");
+            send("web", "{'type':'welcome','digest':true}");
             send("web", "{'type':'services','full':true}");
         } else {
             boolean shared = exchange.getRequestURI().getQuery().contains("prefix=shared/");
@@ -87,7 +87,7 @@ class FeedsTest {
                 "app/", () -> "prefix=app/");
         subscription.follow(message -> { });
         try {
-            assertTrue(errors.take().getMessage().contains("is older than release 0.4"));
+            assertTrue(errors.take().getMessage().contains("is older than release 0.5"));
         } finally {
             subscription.close();
         }

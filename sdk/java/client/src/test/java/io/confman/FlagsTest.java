@@ -169,7 +169,7 @@ class FlagsTest {
     void aDelayedWriteDoesNotNameALaterKey(@TempDir Path folder) throws IOException {
         PipedOutputStream stream = new PipedOutputStream();
         Backend.Answer subscribed = new Backend.Answer(200, new PipedInputStream(stream));
-        for (String message : List.of("{'type':'welcome','stream':'s','restart':true,'flags':true}",
+        for (String message : List.of("{'type':'welcome','stream':'s','digest':true,'flags':true}",
                 "{'type':'flags','full':true,'flags':[" + flag("f", "['remote','1f']") + "]}")) {
             stream.write(("data: " + json(message) + "\n\n").getBytes(UTF_8));
         }

@@ -53,7 +53,7 @@ class ListenersTest {
         } else {
             exchange.sendResponseHeaders(200, 0);
             events = exchange.getResponseBody();
-            send("{\"type\":\"welcome\",\"restart\":true}");
+            send("{\"type\":\"welcome\",\"digest\":true}");
             send(view(2));
         }
     }

@@ -164,7 +164,8 @@ final class FakeServer implements Backend {
         Map<String, String> query = queryOf(uri);
         FakeStream stream = new FakeStream();
         stream.add(JSON.createObjectNode().put("type", "welcome").put("resolve", true)
-                .put("restart", true).put("flags", true).put("ping_ms", PING_MS)
+                .put("restart", true).put("flags", true).put("digest", true)
+                .put("ping_ms", PING_MS)
                 .put("stream", subscribers.size()));
         if (query.containsKey("topic")) {
             stream.start(); // A feed of configs starts with its first acknowledgement.
