@@ -96,7 +96,7 @@ internal static class FlagsTests
         await using var client = server.Connect(
             options => options.Timeout = TimeSpan.FromMilliseconds(500));
         Equal((await client.GetFlagsAsync()).Evaluate("f").ErrorCode, "PROVIDER_NOT_READY");
-        await Until(() => server.Errors.Any(error => error.Contains("older than release 0.4")));
+        await Until(() => server.Errors.Any(error => error.Contains("older than release 0.5")));
     }
 
     public static async Task ResultsAfterADeniedSubscriptionSurviveARestart()

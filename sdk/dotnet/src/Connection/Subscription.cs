@@ -14,7 +14,7 @@ namespace Confman;
 internal abstract class Subscription(ConfmanClient client, string kind, string subject)
     : IAsyncDisposable
 {
-    private const string TooOld = "the server is older than release 0.4; upgrade it";
+    private const string TooOld = "the server is older than release 0.5; upgrade it";
 
     private readonly CancellationTokenSource _stop = new();
     private readonly TaskCompletionSource _started =
@@ -290,11 +290,6 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
             IsResuming = true;
             return (null, null);
         }
-        catch (ConfmanException e) when (e.Status == 400 && digest != "")
-        {
-            _digest = null; // Release 0.4 has no digests.
-            return (null, null);
-        }
         catch (ConfmanException e)
         {
             bool isOld = e.Message.Contains("unknown query parameter")
@@ -330,7 +325,7 @@ internal abstract class Subscription(ConfmanClient client, string kind, string s
     {
         switch (type)
         {
-            case "welcome" when !message.IsTrue("restart"):
+            case "welcome" when !message.IsTrue("digest"):
                 throw new ConfmanUnavailableException(TooOld);
             case "welcome":
                 Settings.Owner.LearnProject(message.Text("project"));

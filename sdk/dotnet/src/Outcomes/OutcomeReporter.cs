@@ -57,8 +57,7 @@ internal sealed class OutcomeReporter(ConfmanClient client, OutcomeCounts counts
         }
         catch (ConfmanException e) when (e.Status is >= 400 and < 500 and not 429)
         {
-            counts.Warn((e.Code == "not_found" ? "outcomes need a server of release 0.5 or later: "
-                : "the server refused the outcomes: ") + e.Message);
+            counts.Warn("the server refused the outcomes: " + e.Message);
         }
         catch (Exception e) when (e is ConfmanException or OperationCanceledException)
         {

@@ -111,6 +111,7 @@ internal class FakeServer : HttpMessageHandler
             resolve = true,
             restart = true,
             flags = true,
+            digest = true,
         });
         _ = stream.SendAsync(State(query));
         return new() { Content = new StreamContent(stream) };
