@@ -144,6 +144,7 @@ class Production(contextlib.ExitStack):
             env = {"PATH": os.environ["PATH"], "HOME": self.site.folder, "CONFMAN_CLIENT": name,
                    "CONFMAN_ENDPOINT": ",".join(m.machine.endpoint for m in self.members),
                    "CONFMAN_CACERT": self.members[0].ca, "CONFMAN_TOKEN": self.keys[key],
+                   "CONFMAN_TIMEOUT": "60s",
                    "PYTHONPATH": os.path.join(LAST.tree(), "sdk", "python", "src")}
             application = Application(name, list(command), env, self.site.folder)
             self.callback(application.close)
