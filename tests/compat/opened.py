@@ -49,13 +49,15 @@ def changed_fields(old: Any, new: Any, path: str = "") -> Iterator[tuple[str, An
 
 
 def changed_answers(release: Release, site: Site) -> Iterator[str]:
+    """Data that was held at an earlier release's version changes as that release's data does."""
+    origin = next(r.name for r in TABLE if r.level >= release.level)
     for request in json.loads((site.home / "answers.json").read_text(encoding="utf-8")):
         answer = site.ask(request)
         changes = (changed_fields(request["answer"], answer.parsed)
                    if answer.status == request["status"] else
                    [("status", request["status"], answer.outcome)])
         for field, old, new in changes:
-            name = f"{release.name} {request['path']} {field}"
+            name = f"{origin} {request['path']} {field}"
             if not any(fnmatch.fnmatchcase(name, pattern) for pattern in EXCUSED):
                 yield f"{name} in {site.name}: was {old!r}, is {new!r}"
 

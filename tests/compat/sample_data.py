@@ -197,7 +197,8 @@ def write_long_changes(release: Release, site: Site) -> list[Request]:
     """An import of more than one ordinary transaction, an aborted rollout, and a directory."""
     if not has(release, "0.2"):
         return []
-    site.run("import", "-", "--format", "json", "--below", "many/", user=ROOT_USER,
+    parts = ["--parts"] * ((release.name, release.level) == ("0.5", 32))
+    site.run("import", "-", "--format", "json", "--below", "many/", *parts, user=ROOT_USER,
              stdin=json.dumps({f"key-{i}": i for i in range(130)}))
     site.run("rollout", "start", "checkout", '{"percentage": 60}', "--flag", user=ROOT_USER)
     rollout = "rollouts/%d" % site.root.get("rollouts")["items"][0]["id"]
