@@ -362,6 +362,7 @@ class DiscoveryTest(Base):
         self.consul("ann", "session/renew/" + session)
 
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_a_session_from_before_version_11(self):
         self.node = node = consul_node(args=FAST_LOGIN)
         self.addCleanup(node.close)

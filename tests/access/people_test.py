@@ -430,6 +430,7 @@ class Expiry(People):
         self.assertEqual(self.root("GET", "users/oidc:cyd")["roles"], roles[1:])
 
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_an_older_cluster_counts_the_week_from_its_upgrade(self) -> None:
         set_clock = self.enterContext(fake_clock(self.folder))
         with RELEASES["0.2"].running():

@@ -92,6 +92,7 @@ def test_a_member_that_is_upgraded_too_early_serves_once_0_5_is_finalized() -> N
 
 
 @pytest.mark.soak
+@pytest.mark.old_release
 @pytest.mark.parametrize("name, options, founders", [
     ("0.1", [], 3), ("0.2", [], 3), ("0.2", ["--hold-level", "7"], 3), ("0.2", [], 2)],
     ids=["0.1", "0.2", "between releases", "at the first version"])
@@ -125,6 +126,7 @@ def test_stop_all_install_start_all(name: str, options: list[str], founders: int
 
 
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_a_member_says_that_its_peers_are_too_old() -> None:
     with ExitStack() as stack:
         with RELEASES["0.2"].running():

@@ -94,6 +94,8 @@ def old_fixture() -> Iterator[Upgrade]:
         node.close()
 
 
+@pytest.mark.soak
+@pytest.mark.old_release
 def test_a_stopped_import(old: Upgrade) -> None:
     done = old.ann.post("import?format=json&prefix=done/", values(200))["batch"]
     stopped = old.stop(IMPORT, values(30000))
@@ -115,6 +117,8 @@ def test_a_stopped_import(old: Upgrade) -> None:
     assert old.stored_keys() == [b64(f"confman/batch/head/{n:010}") for n in (done, stopped["id"])]
 
 
+@pytest.mark.soak
+@pytest.mark.old_release
 def test_a_half_published_draft(old: Upgrade) -> None:
     changes = [dict(key="app/" + key, value=value) for key, value in values(9000).items()]
     path = "drafts/%d" % old.ann.post("drafts", dict(changes=changes))["id"]
@@ -127,6 +131,8 @@ def test_a_half_published_draft(old: Upgrade) -> None:
     assert draft["state"] == "failed" and "in draft %d" % rest["id"] in draft["why"]
 
 
+@pytest.mark.soak
+@pytest.mark.old_release
 def test_batches_that_no_leader_continues(old: Upgrade) -> None:
     def step(key: str, value: str) -> str:
         return f"\1\1\4{len(key):c}{key}{len(value):c}{value}"

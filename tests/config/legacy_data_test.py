@@ -117,6 +117,7 @@ def spring(node, application, *more):
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_every_reader_gets_the_text(node):
     assert spring(node, "shop").json["propertySources"][0]["source"] == TEXTS
     assert b"Hello ${user}" in curl(node.url + "/v1/export?format=env&prefix=shop/").body
@@ -129,6 +130,7 @@ def test_every_reader_gets_the_text(node):
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_libconfman_gets_the_text(node):
     with closing(Driver(node.endpoint, DRIVER_RESOLVE="1")) as driver:
         driver.ask("copy", "default", "shop/", 0)
@@ -139,18 +141,21 @@ def test_libconfman_gets_the_text(node):
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_a_value_that_leads_to_a_secret_is_never_text(node):
     assert spring(node, "vault").json["code"] == "reference_unknown"
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_a_json_config_gets_a_null_field(node):
     assert curl(node.url + "/v1/config/db?resolve=true").json["value"] == {"a": None}
 
 
 @pytest.mark.skipif(target() != "confman", reason="etcd has no references")
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_a_reader_with_a_narrow_grant_gets_only_text_that_names_nothing(node):
     for line in ("role grant app shop/ --environment default --verbs read",
                  "role grant app application/ --environment default --verbs read",

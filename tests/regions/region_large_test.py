@@ -175,6 +175,7 @@ def test_a_lost_change_is_recovered_as_one_draft() -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_a_region_that_is_not_upgraded_catches_up_by_key() -> None:
     with contextlib.ExitStack() as stack:
         with RELEASES["0.4"].running():

@@ -51,6 +51,7 @@ def conflicts(region):
 
 
 @pytest.mark.soak
+@pytest.mark.old_release
 class UpgradeUnderLoad(Readable):
     """Regions of release 0.2 are upgraded one at a time, under load."""
 
@@ -122,6 +123,7 @@ def upgrade(region):
 
 
 @pytest.mark.soak
+@pytest.mark.old_release
 def test_an_old_home_region_replicates_until_it_is_upgraded_last(request):
     with RELEASES["0.2"].running():
         federation = Federation(eu=1, us=1).__enter__()

@@ -38,9 +38,9 @@ def share_of(item: pytest.Item) -> int:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if share := config.getoption("share"):
         items[:] = [item for item in items if share_of(item) == share]
-    if "CONFMAN_DEADLINE" in os.environ:    # so that a slow machine skips other tests each time
+    if "CONFMAN_DEADLINE" in os.environ:    # so that a slow machine skips other tests at each commit
         items.sort(key=lambda item: zlib.crc32(
-            (os.environ["CONFMAN_DEADLINE"] + group_of(item)).encode()))
+            (os.environ.get("seed", "") + group_of(item)).encode()))
     for item in items:
         if (group := group_of(item)) != item.nodeid:
             item.add_marker(pytest.mark.xdist_group("%08x" % zlib.crc32(group.encode())))

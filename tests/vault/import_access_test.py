@@ -204,6 +204,7 @@ class ImportAccessTest(ImportCase):
 
 class AppRoleCaseTest(unittest.TestCase):
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_names_ignore_case_and_existing_twins_stay_apart(self):
         with RELEASES["0.2"].running():
             root = Confman()

@@ -562,6 +562,7 @@ class RefusalTest(unittest.TestCase):
 @confman_only
 class LevelTest(unittest.TestCase):
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_the_level_rises_with_auth_enabled(self):
         """And what was stored in the formats of before stays good."""
         with RELEASES["0.1"].running():

@@ -364,6 +364,7 @@ class UpgradeTest(Case):
         return self.root.native("POST", f"service-accounts/{account}?action=key")["key"]
 
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_tokens_from_before_version_10(self):
         with RELEASES["0.2"].running():
             self.start()
@@ -390,6 +391,7 @@ class UpgradeTest(Case):
         self.assert_valid([orphan])
 
     @pytest.mark.soak
+    @pytest.mark.old_release
     def test_old_tokens_end_with_their_key(self):
         def rotate(account, **options):
             self.root.native("POST", f"service-accounts/{account}?action=rotate", **options)
