@@ -12,7 +12,7 @@ from lib.http_client import b64
 VARYING_FIELD = re.compile(
     r"(?i).*(revision|index|_ms|_time|token|accessor|sha256|digest|hash|serial\w*)|id|base|rev|"
     r"draft|rollout|header|plan|fence|crc|.*_id|.*ttl|lease_duration|(cipher|plain)text|config|"
-    r"created_environments|renew_after_s|root_keys|rewrap.*")
+    r"created_environments|renew_after_s|root_keys|rewrap.*|follows|followed_by|after_draft")
 # The writes of the checks have no digits in their names and texts, so all digits can go.
 # "Y2VsbD" begins the name of a cell in base64.
 VARYING_TEXT = re.compile(r"(?s)-----BEGIN.*-----|\b(cm[a-z]+_|hvs\.|vault:v)\S+|Y2VsbD\S*|"
