@@ -119,6 +119,7 @@ def test_a_shard_gives_no_majority() -> None:
         assert writes(us)
 
 
+@pytest.mark.check
 def test_the_migration_records_that_old_regions_are_unfenced() -> None:
     advice, key = "A home region that is cut off keeps writing", b"confman/region-failover"
     with at_version_32():
