@@ -20,6 +20,7 @@ RESULTS = ROOT / "build/steps"
 BUILDS = ("quick", "lto", "asan", "tsan", "cov")
 SECONDS_IN_CI, SECONDS_ELSEWHERE = 20, 90
 ROTATION_SECONDS = 900      # from the start of the first test of CI's share and of recent changes
+CHECK_SECONDS = 3000        # On a very slow machine, they end this long after the stage began.
 TAIL_LINES = 150
 
 
@@ -78,7 +79,7 @@ class Run:
         self.seed = options.seed or (self.commit.seed if self.in_ci else int(time.time()))
         self.parts = [] if self.in_ci else plan.parts(self.table, options.stage)
         self.late: set[str] = set()
-        self.deadline = 0.0
+        self.deadline = time.time() + CHECK_SECONDS
 
     def choose(self) -> list[Step]:
         options = self.options
@@ -112,7 +113,7 @@ class Run:
     def prepare(self, step: Step) -> Job | Result:
         environment = base_environment(self.options.stage)
         if step.name in self.late:
-            self.deadline = self.deadline or time.time() + ROTATION_SECONDS
+            self.deadline = min(self.deadline, time.time() + ROTATION_SECONDS)
             if time.time() > self.deadline:
                 return Result(skipped=1, note="the rotation's time is over")
             environment["CONFMAN_DEADLINE"] = str(int(self.deadline))
