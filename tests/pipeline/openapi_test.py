@@ -107,6 +107,7 @@ class ToolsTest(unittest.TestCase):
         with open(os.path.join(self.node.folder, "client.yaml"), "w", encoding="ascii") as f:
             f.write("post_hooks: []\n")     # Formatting the code would only take time.
         self.tool("openapi-python-client", "generate", "--path", "openapi.json", "--meta", "none",
-                  "--config", "client.yaml", "--output-path", "generated", "--fail-on-warning")
+                  "--config", "client.yaml", "--output-path", "confman_client",
+                  "--fail-on-warning")
         self.node.add_environments("prod")
         self.tool("python", HERE + "/generated_client.py", self.node.folder, self.node.url)

@@ -19,7 +19,8 @@ EVERYBODY = [{"from": ["*"]}]
 def mesh(is_old: bool = False) -> Iterator[Api]:
     node = Node()
     node.args = [*seal_options(node.folder), "--bcrypt-cost", "4"]
-    with started_old(node) if is_old else node:
+    started: contextlib.AbstractContextManager[Node] = started_old(node) if is_old else node
+    with started:
         api = Api(node)
         api.post("/v1/mesh/init", domain="a.test")
         yield api

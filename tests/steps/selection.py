@@ -38,7 +38,7 @@ def share_of(item: pytest.Item) -> int:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if share := config.getoption("share"):
         items[:] = [item for item in items if share_of(item) == share]
-    if "CONFMAN_DEADLINE" in os.environ:    # so that a slow machine skips other tests at each commit
+    if "CONFMAN_DEADLINE" in os.environ:    # Each commit leaves other tests for the end.
         items.sort(key=lambda item: zlib.crc32(
             (os.environ.get("seed", "") + group_of(item)).encode()))
     for item in items:

@@ -2,9 +2,9 @@
 import sys
 
 sys.path.insert(0, sys.argv[1])
-from generated import Client
-from generated.api.configs import get_config, list_configs, put_config
-from generated.models import Config, ConfigInput, Problem
+from confman_client import Client
+from confman_client.api.configs import get_config, list_configs, put_config
+from confman_client.models import Config, ConfigInput, Problem
 
 client = Client(base_url=sys.argv[2], httpx_args=dict(trust_env=False))
 for key in ("mine/a", "mine/b"):
