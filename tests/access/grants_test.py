@@ -300,6 +300,13 @@ class RawAccessTest(UsersTest):
         finally:
             connection.close()
 
+    def deletion(self, token, put, keys):
+        """The status of deleting a range with one key; None if the server's own clean-up of
+        invalid records came first, because anybody may delete an empty range."""
+        self.must("POST", "/v3/kv/put", put)
+        status, answer = self.call("POST", "/v3/kv/deleterange", keys, token)
+        return status if status != 200 or answer.get("deleted") else None
+
     def test_every_prefix_behaves_as_documented(self):
         self.assertCountEqual(ROWS, [("confman/" + name, *needs) for needs, names in NEEDS.items()
                                      for name in names.split()])
@@ -321,9 +328,8 @@ class RawAccessTest(UsersTest):
                 self.assertEqual(self.allowed(token, "/v3/kv/" + path, body),
                                  user in ALLOWED[need], (prefix, user, path, body))
             self.assertEqual(self.may_watch(token, keys), user in ALLOWED[read], (prefix, user))
-            self.must("POST", "/v3/kv/put", put)
-            self.assertEqual(self.allowed(token, "/v3/kv/deleterange", keys),
-                             user in ALLOWED[write], (prefix, user))
+            self.assertEqual(wait_until(lambda: self.deletion(token, put, keys), SECONDS, prefix),
+                             200 if user in ALLOWED[write] else 403, (prefix, user))
 
     def test_locks_and_elections(self):
         token = self.add_user("web", "confman/service/", "confman/event/", "app/")
