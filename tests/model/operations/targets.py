@@ -10,7 +10,10 @@ class AddTarget(Step):
     """Its author tests and removes it at once, so the model need not keep it."""
     project: str
     permitted: bool = True
-    weight, previews = 0.5, True
+    weight = 0.5
+
+    def has_dry_run(self) -> bool:
+        return self.api == "cli"    # The route has no parameter dry_run.
 
     @staticmethod
     def pick(d: Any, api: str) -> dict[str, Any]:
