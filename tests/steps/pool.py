@@ -15,7 +15,7 @@ from steps.table import ROOT, Step
 
 SKIPPED_STATUS = 77     # as in automake: the step cannot run on this machine
 LOAD_MIN = 0.15
-OVERLOAD = 1.5          # so that the processors stay busy while a step pauses
+OVERLOAD = 1.25         # Steps start below this load, so that no pause idles a processor.
 LIMIT_MIN_SECONDS = 1800
 COUNTS = re.compile(r"^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?$", re.M)
 
@@ -55,9 +55,9 @@ class Pool:
     def load(self, step: Step) -> float:
         return min(max(step.cpu / step.wall, LOAD_MIN), self.processors)
 
-    def has_room(self, step: Step) -> bool:
-        load = sum(self.load(other) for other, *_ in self.running.values())
-        return load < self.processors or load + self.load(step) <= self.processors * OVERLOAD
+    def has_room(self) -> bool:
+        load = sum(self.load(step) for step, *_ in self.running.values())
+        return load < self.processors * OVERLOAD
 
     def finish(self, step: Step, result: Result) -> None:
         self.results[step.name] = result
@@ -73,7 +73,7 @@ class Pool:
                 self.finish(step, Result(failed=int(result.failed > 0), note=f"needs {need}",
                                          skipped=int(not result.failed)))
                 return True
-        if not self.has_room(step):
+        if not self.has_room():
             return False
         job = self.prepare(step)
         if isinstance(job, Result):

@@ -14,17 +14,20 @@ pytestmark = pytest.mark.check
 
 
 def run(text, folder, late=()):
-    """Returns the results in the order in which the steps ended."""
+    """Returns the results, and the names of the steps in the order of their starts."""
     steps = table.parse(textwrap.dedent(text))
-    environment = dict(os.environ, folder=str(folder))
-    pool = Pool(lambda step: Job(steps.script(step), environment, folder / f"{step.name}.log"),
-                lambda step, result: None, processors=2)
+    started = []
+
+    def prepare(step):
+        started.append(step.name)
+        return Job(steps.script(step), dict(os.environ, folder=str(folder)), folder / step.name)
+    pool = Pool(prepare, lambda step, result: None, processors=2)
     pool.run(list(steps.steps.values()), set(late))
-    return pool.results
+    return pool.results, started
 
 
 def test_a_failure_stops_only_the_steps_that_need_it(tmp_path):
-    results = run("""
+    results, _ = run("""
         broken   needed  -        1 1  false
         missing  needed  -        1 1  echo no such program; exit 77
         first    test    broken   1 1  touch $folder/ran
@@ -42,20 +45,20 @@ def test_a_failure_stops_only_the_steps_that_need_it(tmp_path):
 
 def test_work_that_waits_runs_beside_work_that_computes(tmp_path):
     os.mkfifo(tmp_path / "pipe")    # neither end opens without the other
-    results = run("""
+    results, _ = run("""
         computes  test  -  200 100  echo done >$folder/pipe
         waits     test  -    1  50  grep done $folder/pipe
         """, tmp_path)
     assert [result.passed for result in results.values()] == [1, 1]
 
 
-def test_steps_that_fill_the_machine_run_longest_first_and_the_rotation_last(tmp_path):
-    results = run("""
+def test_the_longest_step_starts_first_and_the_rotation_last(tmp_path):
+    _, started = run("""
         short     test  -   2  1  true
         rotating  test  -  60 30  true
         long      test  -  20 10  true
         """, tmp_path, late=["rotating"])
-    assert list(results) == ["long", "short", "rotating"]
+    assert started == ["long", "short", "rotating"]
 
 
 @pytest.mark.parametrize("text, message", [
