@@ -23,8 +23,9 @@ USUAL_VALUES = {"size": NUMBERS, "mode": WORDS, "url": None, "cache/on": (True, 
                 "cache/ttl": NUMBERS}
 
 # Names that need quoting or escaping somewhere, begin like another, or are to be refused.
-AWKWARD_NAMES = ("odd name", "odd-größe", "odd50%25", "odd?a=1&b", "odd+one", "odd:port", "odd.v2",
-                 "odd/../up", "odd'\"\\", "odd" + "n" * 240, "odd ", "odd//twice", "size2")
+AWKWARD_NAMES = ("odd name", "odd-größe", "odd50%25", "odd?a=1&b", "odd+one", "odd:port",
+                 "odd.v2", "odd/../up", "odd'\"\\", "odd" + "n" * 240, "odd ", "odd//twice",
+                 "size2")
 # Only a project's configs are known to be loaded together.
 COLLIDING_NAMES = ("cache", "mode/x", "Size", "odd_one")
 AWKWARD_FLAGS = ("cart.v2", "Cart", "cart-2_b")

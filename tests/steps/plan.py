@@ -55,7 +55,8 @@ def changed_steps(table: Table, chosen: list[Step],
     left: list[Step] = []
     budget = cost(chosen + taken) + CHANGED_CPU_SECONDS
     candidates = [step for step in table.steps.values() if step not in chosen and not step.share
-                  and step.when & {"soak", "conformance", "mutants"} and step.follows(paths)]
+                  and step.when & {"soak", "conformance", "mutants"} and step.follows(paths)
+                  and "alone" not in step.when]
     for step in sorted(candidates, key=lambda step: cost([*chosen, step])):
         fits = step.wall <= CHANGED_WALL_SECONDS and cost([*chosen, *taken, step]) <= budget
         (taken if fits else left).append(step)

@@ -55,9 +55,11 @@ class Pool:
     def load(self, step: Step) -> float:
         return min(max(step.cpu / step.wall, LOAD_MIN), self.processors)
 
-    def has_room(self) -> bool:
-        load = sum(self.load(step) for step, *_ in self.running.values())
-        return load < self.processors * OVERLOAD
+    def has_room(self, step: Step) -> bool:
+        running = [other for other, *_ in self.running.values()]
+        if running and any("alone" in one.when for one in (step, *running)):
+            return False
+        return sum(map(self.load, running)) < self.processors * OVERLOAD
 
     def finish(self, step: Step, result: Result) -> None:
         self.results[step.name] = result
@@ -73,7 +75,7 @@ class Pool:
                 self.finish(step, Result(failed=int(result.failed > 0), note=f"needs {need}",
                                          skipped=int(not result.failed)))
                 return True
-        if not self.has_room():
+        if not self.has_room(step):
             return False
         job = self.prepare(step)
         if isinstance(job, Result):

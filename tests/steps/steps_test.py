@@ -52,6 +52,15 @@ def test_work_that_waits_runs_beside_work_that_computes(tmp_path):
     assert [result.passed for result in results.values()] == [1, 1]
 
 
+def test_a_step_that_needs_an_idle_machine_overlaps_with_no_other(tmp_path):
+    results, started = run("""
+        first   test        -  1 30  touch $folder/first-ended
+        lonely  test,alone  -  1 20  test -e $folder/first-ended -a -e $folder/last-ended
+        last    test        -  1 10  touch $folder/last-ended
+        """, tmp_path)
+    assert started == ["first", "last", "lonely"] and results["lonely"].passed
+
+
 def test_the_longest_step_starts_first_and_the_rotation_last(tmp_path):
     _, started = run("""
         short     test  -   2  1  true
@@ -73,7 +82,7 @@ def test_a_wrong_table_is_refused(text, message):
 def test_changed_steps_run_as_far_as_the_budget_goes():
     steps = table.parse(textwrap.dedent("""
         build   needed       -      900 450  true
-        files   changed      -       10  10  run $changed  # tests/*/*_test.py
+        files   changed      -       10  10  run tests/a.py $changed  # tests/*/*_test.py
         pages   changed      -       10  10  run $changed  # tests/web/*_test.js
         cheap   soak         -      130 130  run tests/a.py
         costly  soak         build    1   1  run tests/a.py

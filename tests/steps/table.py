@@ -7,7 +7,8 @@ from typing import Iterable, NamedTuple
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 STAGES = ("test", "check", "soak", "conformance", "mutants", "compat", "cover", "arm64")
 SHARES = (1, 2, 3, 4)
-TIMES = {*STAGES, *(f"share{share}" for share in SHARES), "quarters", "changed", "needed"}
+TIMES = {*STAGES, *(f"share{share}" for share in SHARES), "quarters", "changed", "needed",
+         "alone"}
 
 
 class Step(NamedTuple):
@@ -21,7 +22,8 @@ class Step(NamedTuple):
 
     def follows(self, paths: Iterable[str]) -> list[str]:
         """The paths that its command or the command's comment names, also by folder or pattern."""
-        named = [word for word in re.split(r"[\s=\"']+|::\S*", self.command) if "/" in word]
+        text = self.command.rpartition("#")[2] if "changed" in self.when else self.command
+        named = [word for word in re.split(r"[\s=\"']+|::\S*", text) if "/" in word]
         return [path for path in paths if any(
             fnmatch.fnmatchcase(path, name) or path.startswith(name + "/") for name in named)]
 
