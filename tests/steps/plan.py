@@ -2,9 +2,10 @@
 import subprocess
 from typing import Iterable, NamedTuple
 
+from lib.release import LAST
 from steps.table import ROOT, SHARES, Step, Table
 
-RECENT_COMMITS = 100
+RECENT_COMMITS = 100        # since the last release
 CHANGED_CPU_SECONDS = 300   # for the steps that recent commits changed, with what they need
 CHANGED_WALL_SECONDS = 300  # for each of them
 PART_SECONDS = 20 * 60      # by the table's costs; the rest of 25 minutes is their error
@@ -29,8 +30,9 @@ def git(*arguments: str) -> str:
 def head() -> Commit:
     name = git("rev-parse", "HEAD") or "0" * 40
     count = int(git("rev-list", "--count", "HEAD") or 0)
-    paths = (git("diff", "--name-only", "HEAD") + "\n" +
-             git("log", f"-{RECENT_COMMITS}", "--format=", "--name-only")).split()
+    paths = git("diff", "--name-only", "HEAD").split() + git(
+        "log", f"-{RECENT_COMMITS}", "--format=", "--name-only", "--ignore-missing", "HEAD",
+        "^" + LAST.commit).split()
     return Commit(name[:9], SHARES[count % len(SHARES)], int(name[:7], 16) + 1,
                   [path for path in dict.fromkeys(paths) if (ROOT / path).exists()])
 
