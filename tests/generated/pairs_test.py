@@ -21,9 +21,11 @@ from generated.writes.cell import Cell, Server, running_server
 from generated.writes.excuses import EXCUSES
 from generated.writes.subjects import SUBJECTS, Subject, Write
 from generated.writes.wire import Answer
+from lib import known_faults
 
 # How the protocols refuse a write that has lost a race: HTTP, commands, and gRPC.
 CONFLICTS = (409, 412, 1, 0)
+KNOWN = known_faults.load("pairs")
 
 
 class Pair(NamedTuple):
@@ -70,6 +72,15 @@ class Trial:
         return self.run(act)[1]
 
     def fault(self) -> str:
+        """A periodic clean-up of the server is a third writer, which can fall into any of the runs.
+        A fault of the pair shows every time, so a new difference must show three times."""
+        seen = ""
+        for _ in range(1 if self.pair.case in KNOWN else 3):
+            if not (seen := self.difference()):
+                break
+        return seen
+
+    def difference(self) -> str:
         answers, seen = self.run(lambda cell: dict(enumerate(lockstep.overlap(cell.server, *(
             functools.partial(cell.start, write.line) for write in self.pair.writes)))))
         if not answers:     # The preparation of a door is refused.

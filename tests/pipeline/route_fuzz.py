@@ -33,7 +33,8 @@ from lib.routes import DOWNLOADS, ROWS, STREAMS, Selection, label
 THREADS = 6
 WAIT_SECONDS = 0.5      # The client then leaves, which the server must survive too.
 BURST = 25              # requests to one row at a time
-NO_CONNECTION = "failed to find entry for connection"  # Vault answers this with 500.
+# Vault answers these with 500.
+NOT_FOUND = ("failed to find entry for connection", "unable to find PKI issuer")
 # Root could end the run with these.
 NOT_FOR_ROOT = Selection(
     rest="CLUSTER_CHANGE QUOTA_.*:PUT SEAL_ACTION REGIONS_ACTION:POST REGION:(PUT|POST|DELETE)",
@@ -122,7 +123,7 @@ class Run:
                 self.statuses[status] += 1
                 if status == 599 or (user != "root" and HIDDEN in text) or \
                         (status == 500 and one.protocol not in ("consul", "gateway")
-                         and NO_CONNECTION not in text):
+                         and not any(words in text for words in NOT_FOUND)):
                     self.faults[label(one), status] = "%s %.700r\n  %.500s" % (user, request, text)
                 if status == 499 or text == "Deadline Exceeded" or not self.is_up():
                     return

@@ -19,8 +19,11 @@ EVERYBODY = [{"from": ["*"]}]
 def mesh(is_old: bool = False) -> Iterator[Api]:
     node = Node()
     node.args = [*seal_options(node.folder), "--bcrypt-cost", "4"]
-    started: contextlib.AbstractContextManager[Node] = started_old(node) if is_old else node
-    with started:
+    with contextlib.ExitStack() as stack:
+        if is_old:
+            stack.enter_context(started_old(node))
+        else:
+            stack.enter_context(node)
         api = Api(node)
         api.post("/v1/mesh/init", domain="a.test")
         yield api
